@@ -63,9 +63,6 @@ fn watch_absent_key() {
 }
 
 fn start(arguments: &[&str]) -> (Cluster, SocketAddr) {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
-    let address = cluster.serve_resp()[0];
-    cluster.node(0).config_mut().pass(arguments);
-    cluster.start_all();
-    (cluster, address)
+    let (cluster, addresses) = testbed().start_resp(Shape { nodes: 1, smp: 1 }, arguments);
+    (cluster, addresses[0])
 }

@@ -1,13 +1,13 @@
 //! A backup of real nodes, restored into a cluster of another shape. `tests/system/backup/run.py` goes further.
 
 use std::fs::{self, File};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use sunstar::client::{Reply, blocking::Client};
-use sunstar_testbed::{Cluster, Shape, wait_until};
+use sunstar_testbed::{Cluster, Process, Shape, wait_until};
 
 use self::bucket::Bucket;
-use crate::support::{connect, testbed};
+use crate::support::{ONE, THREE, connect, path_in, sunstar, testbed};
 
 mod bucket;
 mod refusals;
@@ -26,7 +26,7 @@ fn assert_refused(cluster: &Cluster, words: &[&str], cause: &str) {
 
 #[test]
 fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
-    let source = testbed().start(Shape { nodes: 3, smp: 1 });
+    let source = testbed().start(THREE);
     let directory = source.directory().join("backup");
     let location = directory.to_str().expect("UTF-8");
     let (mut client, large) = (connect(&source), vec![7; 1 << 20]);
@@ -102,9 +102,8 @@ fn a_backup_larger_than_the_scratch_space_is_checked_whole_and_restored() {
 
 #[test]
 fn gathered_slots_spread_for_a_backup_that_needs_all_nodes() {
-    let source = testbed().start(Shape { nodes: 1, smp: 1 });
-    let (location, mut client) =
-        (source.directory().join("backup").display().to_string(), connect(&source));
+    let source = testbed().start(ONE);
+    let (location, mut client) = (path_in(&source, "backup"), connect(&source));
     // An even share of the slots would leave all these keys in one group.
     let keys = (0..10_000).map(|it: u32| it.to_string());
     let keys = keys.filter(|it| sunstar::base::Slot::of_key(it.as_bytes()).number() < 200);
@@ -112,10 +111,8 @@ fn gathered_slots_spread_for_a_backup_that_needs_all_nodes() {
         client.put(key.as_bytes(), &vec![7; 100_000]).expect("written");
     }
     source.ctl().done(&["backup", &location]);
-    let (target, doors) = crate::resp::start_with(
-        Shape { nodes: 4, smp: 1 },
-        &["--resp-forward", "--auto-placement=true"],
-    );
+    let (target, doors) = testbed()
+        .start_resp(Shape { nodes: 4, smp: 1 }, &["--resp-forward", "--auto-placement=true"]);
     let mut redis = sunstar_testbed::resp::Connection::connect(doors[0]);
     assert_eq!(redis.ask("CONFIG SET maxmemory 4mb"), "+OK");
     target.ctl().done(&["restore", &location]);
@@ -124,17 +121,17 @@ fn gathered_slots_spread_for_a_backup_that_needs_all_nodes() {
 
 /// `backup --follow`, which is killed if a test fails.
 struct Follower {
-    child: Child,
+    process: Process,
     log: std::path::PathBuf,
 }
 
 impl Follower {
     fn start(mut command: Command, cluster: &Cluster, location: &str) -> Self {
-        let (log, admin) =
-            (cluster.directory().join("follow.log"), cluster.all()[0].config().admin);
+        let log = cluster.directory().join("follow.log");
+        let admin = cluster.all()[0].config().admin;
         command.args(["ctl", "backup", location, "--follow", "--admin-addr", &admin.to_string()]);
         command.stdout(Stdio::null()).stderr(File::create(&log).expect("created"));
-        Self { child: command.spawn().expect("started"), log }
+        Self { process: Process::spawn(&mut command).expect("started"), log }
     }
 
     /// Waits until it prints `text` once more.
@@ -142,21 +139,15 @@ impl Follower {
         let log = || fs::read_to_string(&self.log).expect("read");
         let before = log().matches(text).count();
         wait_until(text, || {
-            assert!(self.child.try_wait().expect("a child").is_none(), "{}", log());
+            assert!(self.process.exit_status().is_none(), "{}", log());
             log().matches(text).count() > before
         });
     }
 }
 
-impl Drop for Follower {
-    fn drop(&mut self) {
-        _ = self.child.kill().and_then(|()| self.child.wait());
-    }
-}
-
 #[test]
 fn following_outlasts_an_outage_of_the_bucket_and_ends_when_it_is_denied() {
-    let (cluster, bucket) = (testbed().start(Shape { nodes: 1, smp: 1 }), Bucket::start());
+    let (cluster, bucket) = (testbed().start(ONE), Bucket::start());
     let mut follower = Follower::start(bucket.command(), &cluster, "s3://backups/live");
     follower.await_more("KiB");
     // The part arrives all the same, so the next attempt finds it.
@@ -167,7 +158,7 @@ fn following_outlasts_an_outage_of_the_bucket_and_ends_when_it_is_denied() {
     follower.await_more("KiB");
     follower.await_more("KiB");
     bucket.answer_with(Some(403));
-    wait_until("it gives up", || follower.child.try_wait().expect("a child").is_some());
+    wait_until("it gives up", || follower.process.exit_status().is_some());
     bucket.answer_with(None);
     let read = bucket.command().args(["inspect", "backup", "s3://backups/live//"]).output();
     let read = read.expect("started");
@@ -176,7 +167,7 @@ fn following_outlasts_an_outage_of_the_bucket_and_ends_when_it_is_denied() {
 
 #[test]
 fn following_waits_for_a_directory_that_is_gone() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let [there, away] = ["there", "away"].map(|name| cluster.directory().join(name));
     let location = there.to_str().expect("UTF-8");
     let mut follower = Follower::start(testbed().command(), &cluster, location);
@@ -186,26 +177,23 @@ fn following_waits_for_a_directory_that_is_gone() {
     fs::rename(&away, &there).expect("renamed");
     follower.await_more("KiB");
     drop(follower);
-    let read = testbed().command().args(["inspect", "backup", location]).output();
-    assert!(read.expect("started").status.success());
+    assert!(sunstar(["inspect", "backup", location]).status.success());
 }
 
 #[test]
 fn following_ends_when_the_cluster_was_rebuilt() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
-    let (directory, mut client) = (cluster.directory().join("live"), connect(&cluster));
+    let mut cluster = testbed().start(ONE);
+    let (location, mut client) = (&path_in(&cluster, "live"), connect(&cluster));
     for key in 0..100 {
         client.put(&[key], b"value").expect("written");
     }
-    let location = directory.to_str().expect("UTF-8");
     let mut follower = Follower::start(testbed().command(), &cluster, location);
     // A report of progress has sizes too, and comes before the first cut if that is slow.
     follower.await_more("cut ");
     cluster.kill_all();
     fs::remove_dir_all(&cluster.all()[0].config().data_dir).expect("removed");
     cluster.start_all();
-    wait_until("it gives up", || follower.child.try_wait().expect("a child").is_some());
-    let read = testbed().command().args(["inspect", "backup", location]).output();
-    let read = read.expect("started");
+    wait_until("it gives up", || follower.process.exit_status().is_some());
+    let read = sunstar(["inspect", "backup", location]);
     assert!(String::from_utf8_lossy(&read.stdout).contains(": 100 keys"), "{read:?}");
 }

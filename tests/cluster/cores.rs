@@ -1,18 +1,17 @@
 //! Nodes with several cores: who gets connections, and how groups move to other cores' logs when the number changes.
 
 use sunstar::client::Command;
-use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use crate::resp::start_with;
-use crate::support::{connect, testbed};
+use crate::support::{THREE, connect, testbed};
 
 #[test]
 fn cores_are_changed_node_by_node_under_load() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, 8, |progress| {
+    let mut cluster = testbed().start(THREE);
+    assert_appends_survive(&mut cluster, 8, |cluster, progress| {
         for smp in [2, 3, 1] {
             for position in 0..3 {
                 progress.await_more("before a node is stopped", 5);
@@ -28,8 +27,6 @@ fn cores_are_changed_node_by_node_under_load() {
         }
         progress.await_more("with the cores of the beginning", 10);
     });
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 #[test]
@@ -74,8 +71,7 @@ fn snapshots_move_with_their_groups() {
     for smp in [3, 1] {
         assert!(cluster.node(0).terminate().success());
         cluster.node(0).config_mut().set("smp", smp);
-        cluster.node(0).start();
-        cluster.await_leaders();
+        cluster.bring_back(0);
         assert!(all_have_snapshots(cluster.node(0)));
         let mut client = connect(&cluster);
         for number in written - KEYS..written {

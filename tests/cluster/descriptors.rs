@@ -7,7 +7,7 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use crate::resp::start;
-use crate::support::testbed;
+use crate::support::{ONE, testbed};
 
 const LIMIT: u64 = 160;
 
@@ -29,7 +29,7 @@ fn descriptors(node: &Node) -> Vec<String> {
 fn a_connection_to_the_admin_port_takes_no_descriptor_but_its_socket() {
     const CONNECTIONS: usize = 40;
     for backend in ["--io-backend=auto", "--io-backend=epoll"] {
-        let cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &[backend]);
+        let cluster = testbed().start_with(ONE, &[backend]);
         let node = &cluster.all()[0];
         let _served = [(); CONNECTIONS].map(|()| {
             let mut stream = TcpStream::connect(node.config().admin).unwrap();

@@ -12,9 +12,9 @@ use sunstar::base::{GroupId, Micros, Slot};
 use sunstar::client::blocking::{Client, Ticket};
 use sunstar::client::core::Counters;
 use sunstar::client::{Command, Options};
-use sunstar_testbed::{Cluster, Progress, Proxy, Shape, wait_until, work_during};
+use sunstar_testbed::{Cluster, Progress, Proxy, wait_until, work_during};
 
-use crate::support::{Losses, RawConnection, testbed};
+use crate::support::{Losses, RawConnection, THREE, testbed};
 
 const CLIENTS: usize = 8;
 const INCREMENTS: usize = 100_000;
@@ -52,8 +52,7 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
             let victim = cluster.busiest_leader();
             cluster.node(victim).kill();
             progress.await_more("with slots on their way and a leader dead", 10);
-            cluster.node(victim).start();
-            cluster.await_leaders();
+            cluster.bring_back(victim);
             cluster.ctl().done(&["move", &slots, "--to", &there, "--wait"]);
             progress.await_more("with slots elsewhere", 10);
             let victim = cluster.busiest_leader();
@@ -62,8 +61,7 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
             cluster.await_loss_of(victim);
             cluster.ctl().done(&["move", &slots, "--to", &back, "--wait"]);
             progress.await_more("with slots back and a leader dead", 10);
-            cluster.node(victim).start();
-            cluster.await_leaders();
+            cluster.bring_back(victim);
         }
         wait_until("all increments are answered", || {
             progress.in_all() >= (INCREMENTS / ROUND) as u64
@@ -82,7 +80,7 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
 
 /// Three nodes that clients reach through proxies only: these are what the shard map names.
 fn behind_proxies(losses: &Arc<Losses>) -> (Cluster, Vec<Proxy>) {
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().prepare(THREE);
     let mut proxies = Vec::new();
     cluster.introduce_as(|config| {
         let proxy = losses.proxy(config.client);

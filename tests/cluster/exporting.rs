@@ -9,20 +9,21 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait::TIMEOUT;
 
 use crate::resp::start_with;
-use crate::support::testbed;
+use crate::support::{ONE, path_in, sunstar, testbed};
 
 /// Sends `SYNC`, and reads no further than the length of the file.
-fn begin_sync(door: SocketAddr) -> (BufReader<TcpStream>, usize) {
+pub(crate) fn begin_sync(door: SocketAddr) -> (BufReader<TcpStream>, usize) {
     let mut socket = BufReader::new(TcpStream::connect(door).expect("it listens"));
     socket.get_mut().set_read_timeout(Some(TIMEOUT)).expect("possible");
     socket.get_mut().write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n").expect("sent");
     let mut lines = (&mut socket).lines().map(Result::unwrap).filter(|line| !line.is_empty());
-    let line = lines.nth(1).expect("a length");
+    assert_eq!(lines.next().as_deref(), Some("+OK"));
+    let line = lines.next().expect("a length");
     let length = line.strip_prefix('$').and_then(|it| it.parse().ok()).expect(&line);
     (socket, length)
 }
 
-fn read_file((mut socket, length): (BufReader<TcpStream>, usize)) -> Vec<u8> {
+pub(crate) fn read_file((mut socket, length): (BufReader<TcpStream>, usize)) -> Vec<u8> {
     let mut file = vec![0; length];
     socket.read_exact(&mut file).expect("the whole file");
     file
@@ -30,11 +31,10 @@ fn read_file((mut socket, length): (BufReader<TcpStream>, usize)) -> Vec<u8> {
 
 #[test]
 fn sync_needs_few_descriptors_and_no_named_file_and_waits_for_no_other_reader() {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().prepare(ONE);
     let (door, temporary) = (cluster.serve_resp()[0], cluster.directory().join("tmp"));
     fs::create_dir(&temporary).unwrap();
-    let environment = &mut cluster.node(0).config_mut().environment;
-    environment.insert("TMPDIR".to_owned(), temporary.display().to_string());
+    cluster.set_env("TMPDIR", temporary.display());
     cluster.start_all();
     cluster.node(0).process().limit_descriptors(128);
     let changed_at = || fs::metadata(&temporary).unwrap().modified().unwrap();
@@ -54,14 +54,12 @@ fn a_backup_and_an_export_outlast_a_slow_script() {
     let mut redis = Connection::connect(doors[0]);
     let script = "for i = 1, ARGV[1] + 0 do local x = i % 7 end return redis.call('INCR', KEYS[1])";
     redis.call(&["EVAL", script, "1", "a", "1"]).unwrap();
-    let [backup, file] = ["backup", "dump.rdb"].map(|name| cluster.directory().join(name));
-    let mut export = testbed().command();
-    export.arg("export").arg(&file).arg("--admin-addr");
-    export.arg(cluster.all()[0].config().admin.to_string());
+    let [backup, file] = ["backup", "dump.rdb"].map(|name| path_in(&cluster, name));
+    let admin = cluster.all()[0].config().admin.to_string();
     std::thread::scope(|scope| {
         let slow = scope.spawn(|| redis.call(&["EVAL", script, "1", "a", "120000000"]).unwrap());
-        let exported = scope.spawn(|| export.output().unwrap());
-        cluster.ctl().done(&["backup", backup.to_str().unwrap()]);
+        let exported = scope.spawn(|| sunstar(["export", &file, "--admin-addr", &admin]));
+        cluster.ctl().done(&["backup", &backup]);
         let output = exported.join().unwrap();
         assert!(output.status.success(), "{output:?}");
         slow.join().unwrap();

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Node, Shape, wait_until};
 
-use crate::support::{await_waiting_for, testbed};
+use crate::support::{THREE, await_waiting_for, testbed};
 
 const CLIENTS: usize = 6;
 
@@ -15,11 +15,6 @@ fn blank_groups(node: &Node) -> (usize, usize) {
     let groups = status.groups();
     let blank = groups.iter().filter(|group| group.doubt.as_deref() == Some("everything"));
     (blank.count(), groups.len())
-}
-
-fn wipe(node: &mut Node) {
-    node.kill();
-    std::fs::remove_dir_all(&node.config().data_dir).expect("it was there");
 }
 
 #[test]
@@ -32,8 +27,7 @@ fn it_takes_all_nodes_once_and_then_any_majority() {
     assert!(code == 503 && why.contains("group g1 waits for n3"), "{why}");
     let status = cluster.all()[0].status().expect("it runs");
     assert!(status.groups().iter().all(|group| group.leader.is_none() && group.awaits == [3]));
-    cluster.node(1).kill();
-    cluster.node(1).start();
+    cluster.node(1).restart();
     cluster.node(2).start();
     cluster.await_leaders();
     cluster.kill_all();
@@ -60,11 +54,11 @@ fn nodes_called_by_a_name_with_several_addresses_meet() {
 /// two of three, and neither refuses the other.
 #[test]
 fn a_wiped_node_and_one_that_never_met_it_make_no_majority() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     let targets = cluster.targets();
     cluster.node(2).kill();
     let ledgers = append_during(&targets, CLIENTS, |progress| progress.await_more("by two", 20));
-    wipe(cluster.node(1));
+    cluster.node(1).wipe();
     cluster.node(0).kill();
     std::fs::remove_file(cluster.node(2).config().data_dir.join("peers")).expect("it was there");
     cluster.node(1).start();

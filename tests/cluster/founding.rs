@@ -3,20 +3,16 @@
 //! Who calls whom in time is left to the seeded models, `src/peering/bootstrap/tests/world.rs` and the simulator's lives.
 //! Only the first test here depends on a call within a founder's time of listening.
 
-use sunstar::client::Options;
-use sunstar::client::blocking::Client;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Ctl, Node, Shape, free_address, wait_for, wait_until};
 
-use crate::support::testbed;
+use crate::support::{ONE, client_of, testbed};
 
 const EXISTING: (&str, &str) = ("initial-cluster-state", "existing");
 
 /// A cluster that began with `founders` nodes and has grown to `nodes`. It has one key.
 fn grown(founders: usize, nodes: u64, flags: &[&str]) -> Cluster {
-    let mut cluster = testbed().prepare(Shape { nodes: founders, smp: 1 });
-    cluster.pass(flags);
-    cluster.start_all();
+    let mut cluster = testbed().start_with(Shape { nodes: founders, smp: 1 }, flags);
     for id in founders as u64 + 1..=nodes {
         cluster.join(id, 1);
     }
@@ -36,10 +32,6 @@ fn await_replicas(cluster: &Cluster) {
     cluster.ctl().await_health();
 }
 
-fn client_of(node: &Node) -> Client {
-    Client::connect(&[node.config().client.to_string()], Options::default()).expect("it serves")
-}
-
 fn assert_has_the_key(node: &Node) {
     let found = client_of(node).get(b"balance").expect("a read").value;
     assert_eq!(found.as_deref(), Some(&b"100"[..]));
@@ -53,20 +45,9 @@ fn identity(node: &Node) -> String {
     status["cluster"].as_str().expect("a text").to_owned()
 }
 
-fn wipe(node: &mut Node) {
-    if node.is_started() {
-        node.kill();
-    }
-    std::fs::remove_dir_all(&node.config().data_dir).expect("it was there");
-}
-
-fn await_line(node: &Node, line: &str) {
-    wait_until(line, || node.log_since_start().contains(line));
-}
-
 /// Lets n1 in with its new directory, and checks that it is a full member again.
 fn replace_first(cluster: &Cluster) {
-    await_line(&cluster.all()[1], "was known as incarnation");
+    cluster.all()[1].await_log("was known as incarnation");
     cluster.all()[1].ctl().done(&["member", "replace", "n1"]);
     cluster.ctl().await_health();
     assert_has_the_key(&cluster.all()[0]);
@@ -77,7 +58,7 @@ fn a_wiped_founder_returns_to_the_nodes_that_joined_it() {
     // With the flag, the identity is the one that older releases gave their clusters.
     for flags in [&[][..], &["--cluster-version-max=5"]] {
         let mut cluster = grown(1, 3, flags);
-        wipe(cluster.node(0));
+        cluster.node(0).wipe();
         cluster.node(0).config_mut().listen_at_first_start();
         cluster.node(0).start();
         assert_eq!(identity(&cluster.all()[0]), identity(&cluster.all()[1]));
@@ -98,7 +79,7 @@ fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
     let mut cluster = grown(1, 3, &[]);
     let first = identity(&cluster.all()[0]);
     cluster.all()[1..].iter().for_each(Node::pause);
-    wipe(cluster.node(0));
+    cluster.node(0).wipe();
     cluster.node(0).start();
     cluster.node(0).await_ready();
     assert_ne!(identity(&cluster.all()[0]), first);
@@ -110,7 +91,7 @@ fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
         assert!(log.contains("serves nothing") && log.contains(&first), "{log}");
         cluster.node(0).start();
     }
-    wipe(cluster.node(0));
+    cluster.node(0).wipe();
     cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
     cluster.node(0).start();
     replace_first(&cluster);
@@ -120,7 +101,7 @@ fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
 fn so_does_one_with_the_same_derived_identity() {
     let mut cluster = grown(1, 2, &["--cluster-version-max=5"]);
     cluster.kill_all();
-    wipe(cluster.node(0));
+    cluster.node(0).wipe();
     cluster.node(0).start();
     cluster.node(0).await_ready();
     cluster.node(1).start();
@@ -130,11 +111,11 @@ fn so_does_one_with_the_same_derived_identity() {
 
 #[test]
 fn a_setting_forbids_founding() {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().prepare(ONE);
     cluster.set(EXISTING.0, EXISTING.1);
     let node = cluster.node(0);
     node.start();
-    await_line(node, "--initial-cluster-state is `existing`");
+    node.await_log("--initial-cluster-state is `existing`");
     let (code, why) = node.get("/readyz");
     assert!(code == 503 && why.contains("Mount the data volume"), "{why}");
     assert_eq!(node.get("/livez").0, 200);
@@ -147,11 +128,11 @@ fn a_wiped_founder_that_starts_before_its_peers_starts_over() {
     let mut cluster = grown(3, 3, &[]);
     let first = identity(&cluster.all()[0]);
     cluster.kill_all();
-    wipe(cluster.node(0));
+    cluster.node(0).wipe();
     cluster.node(0).start();
     assert_ne!(identity(&cluster.all()[0]), first);
     cluster.nodes()[1..].iter_mut().for_each(Node::start);
-    await_line(&cluster.all()[0], "the cluster knows n1 by another data directory");
+    cluster.all()[0].await_log("the cluster knows n1 by another data directory");
     replace_first(&cluster);
 }
 
@@ -159,7 +140,7 @@ fn a_wiped_founder_that_starts_before_its_peers_starts_over() {
 fn founders_that_are_all_wiped_form_no_group_again() {
     let mut cluster = grown(2, 3, &[]);
     for node in &mut cluster.nodes()[..2] {
-        wipe(node);
+        node.wipe();
         node.config_mut().set(EXISTING.0, EXISTING.1);
     }
     cluster.nodes()[..2].iter_mut().for_each(Node::start);
@@ -186,7 +167,7 @@ fn a_founder_whose_core_was_emptied_fetches_its_replicas() {
 
 #[test]
 fn ctl_tells_clusters_with_the_same_settings_apart() {
-    let [one, other] = [(); 2].map(|()| testbed().start(Shape { nodes: 1, smp: 1 }));
+    let [one, other] = [(); 2].map(|()| testbed().start(ONE));
     let admins = [&one, &other].map(|cluster| cluster.all()[0].config().admin);
     let ctl = Ctl::new(&one.all()[0].config().program, admins);
     for command in ["health", "status"] {
@@ -208,9 +189,7 @@ fn a_node_without_its_map_deletes_no_group_that_was_added() {
     let path = node.config().data_dir.join("map");
     let map = std::fs::read(&path).expect("it was kept");
     std::fs::remove_file(&path).expect("it was kept");
-    node.start();
-    assert_eq!(node.await_exit().code(), Some(1));
-    assert!(node.log_since_start().contains("Nothing was deleted"));
+    node.assert_start_fails("Nothing was deleted");
     std::fs::write(&path, map).expect("room");
     node.start();
     assert_has_the_key(node);
@@ -218,14 +197,12 @@ fn a_node_without_its_map_deletes_no_group_that_was_added() {
 
 #[test]
 fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
-    let door = cluster.serve_resp()[0];
-    cluster.set("resp-forward", true);
-    cluster.start_all();
+    let (mut cluster, doors) = testbed().start_resp(ONE, &["--resp-forward"]);
+    let door = doors[0];
     (2..=3).for_each(|id| cluster.join(id, 1));
     await_replicas(&cluster);
     assert_eq!(Connection::connect(door).ask("ACL SETUSER default -@read"), "+OK");
-    wipe(cluster.node(0));
+    cluster.node(0).wipe();
     cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
     // A plain listener would send its client away, whatever it made of the users.
     cluster.node(0).config_mut().set("resp-forward", false);
@@ -248,9 +225,7 @@ fn a_node_that_has_moved_joins_no_other_cluster_than_its_own() {
     let node = own.node(1);
     node.kill();
     node.config_mut().join_through(other.all()[0].config().admin).peer = free_address();
-    node.start();
-    assert_eq!(node.await_exit().code(), Some(1));
-    assert!(node.log_since_start().contains("check --join and --data-dir"));
+    node.assert_start_fails("check --join and --data-dir");
     other.ctl().await_health();
 }
 
@@ -261,22 +236,17 @@ fn retired_founders_that_boot_again_serve_nothing_and_delay_no_gateway() {
     cluster.pass(&["--groups=1", "--resp-forward"]);
     cluster.start_all();
     assert_eq!(Connection::connect(door).ask("SET balance 100"), "+OK");
-    for id in [5, 6] {
-        let node = cluster.add(cluster.config_to_join(id));
-        node.config_mut().unset("groups");
-        node.start();
-        node.await_ready();
-    }
+    (5..=6).for_each(|id| cluster.join(id, 1));
     for name in ["n1", "n2", "n3"] {
         cluster.all()[3].ctl().done(&["decommission", name]);
     }
-    cluster.nodes()[..3].iter_mut().for_each(wipe);
+    cluster.nodes()[..3].iter_mut().for_each(Node::wipe);
     for node in &mut cluster.nodes()[..3] {
         node.config_mut().set(EXISTING.0, EXISTING.1);
         node.start();
     }
     for node in &cluster.all()[..3] {
-        await_line(node, "was removed from cluster");
+        node.await_log("was removed from cluster");
     }
     assert_eq!(Connection::connect(door).ask("SET balance 101 XX"), "+OK");
 }

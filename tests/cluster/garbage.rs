@@ -10,7 +10,7 @@ use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION};
 use sunstar::wire::handshake::{ClientHello, PeerHello, PeerPurpose};
 use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use crate::support::{RawConnection, connect, testbed};
+use crate::support::{ONE, RawConnection, assert_serves, testbed};
 
 /// What one connection sends.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ fn the_client_port_takes_no_harm() {
 
 #[test]
 fn who_says_nothing_is_not_waited_for() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     let config = cluster.node(0).config();
     let mut silent = [RawConnection::open(config.client), RawConnection::open(config.peer)];
     for connection in &mut silent {
@@ -83,7 +83,7 @@ fn the_peer_port_takes_no_harm() {
 
 #[test]
 fn the_administration_port_takes_no_harm() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     let address = cluster.node(0).config().admin;
     let mut endless = b"GET / HTTP/1.1\r\nx: ".to_vec();
     endless.resize(4 << 20, b'x');
@@ -158,12 +158,6 @@ fn await_reason(node: &Node, name: &str, source: SocketAddr) {
     wait_until(&format!("the log says why {source} ({name}) was closed"), || {
         node.log().contains(&source)
     });
-}
-
-fn assert_serves(cluster: &Cluster) {
-    let mut client = connect(cluster);
-    client.put(b"key", b"value").expect("a write");
-    assert_eq!(client.get(b"key").expect("a read").value.as_deref(), Some(&b"value"[..]));
 }
 
 fn attack(name: &'static str, bytes: Vec<u8>) -> Attack {

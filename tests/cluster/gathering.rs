@@ -4,26 +4,24 @@ use std::sync::mpsc::TryRecvError;
 
 use serde_json::{Value, json};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Shape, wait_until};
+use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use crate::support::{STEADY, testbed};
+use crate::resp::fill;
+use crate::support::{ONE, STEADY, testbed};
 
 fn start(shape: Shape, arguments: &[&str]) -> (Cluster, Connection) {
-    let mut cluster = testbed().prepare(shape);
-    let address = cluster.serve_resp()[0];
-    cluster.pass(arguments);
-    cluster.start_all();
-    (cluster, Connection::connect(address))
+    let (cluster, doors) = testbed().start_resp(shape, arguments);
+    (cluster, Connection::connect(doors[0]))
 }
 
 fn status(cluster: &Cluster) -> Value {
-    serde_json::from_str(&cluster.all()[0].get("/status").1).expect("JSON")
+    cluster.all()[0].json("/status")
 }
 
 /// Pipelines increments of keys all over the slots, until the slots rest in that layout. Returns their owners.
 fn count_until(cluster: &Cluster, redis: &mut Connection, layout: &str) -> Value {
     let lines: Vec<_> = (0..50).map(|key| format!("INCR {layout}{key}")).collect();
-    let (lines, mut count) = (lines.iter().map(String::as_str).collect::<Vec<_>>(), 0);
+    let mut count = 0;
     wait_until(layout, || {
         let rests =
             status(cluster)["keys"]["layout"] == layout && cluster.ctl().json(&["health"]).0 == 0;
@@ -34,13 +32,6 @@ fn count_until(cluster: &Cluster, redis: &mut Connection, layout: &str) -> Value
         rests
     });
     status(cluster)["keys"]["groups"].take()
-}
-
-/// Makes so many keys of 100 kB, named from `first` on.
-fn fill(redis: &mut Connection, first: usize, count: usize) {
-    for key in first..first + count {
-        assert_eq!(redis.ask(&format!("SETRANGE key:{key} 99999 x")), ":100000");
-    }
 }
 
 fn join(cluster: &mut Cluster, id: u64, memory: &str) {
@@ -57,7 +48,7 @@ fn a_new_cluster_is_gathered_when_it_is_ready_and_spreads_when_a_node_is_half_fu
         start(Shape { nodes: 4, smp: 1 }, &["--resp-forward", "--memory=64MiB", STEADY]);
     assert_eq!(status(&cluster)["cores"][0]["groups"][1]["slots"], 16_384);
     wait_until("all nodes report their load", || status(&cluster)["keys"]["forecast"].is_object());
-    fill(&mut redis, 0, 100);
+    fill(&mut redis, "key:", 0..100);
     wait_until("the status says when the keys will spread", || {
         let said = cluster.ctl().command(&["status"]).output().expect("the program runs").stdout;
         let said = String::from_utf8_lossy(&said);
@@ -65,22 +56,19 @@ fn a_new_cluster_is_gathered_when_it_is_ready_and_spreads_when_a_node_is_half_fu
         said.contains("They spread to n4 once a node uses over half of its memory")
     });
 
-    fill(&mut redis, 100, 270);
+    fill(&mut redis, "key:", 100..370);
     assert_ne!(count_until(&cluster, &mut redis, "balanced"), json!([1]));
     wait_until("no node is half full", || {
-        cluster
-            .all()
-            .iter()
-            .all(|node| node.status().is_some_and(|it| it.cores[0].state_bytes < 32 << 20))
+        let mut statuses = cluster.all().iter().map(Node::status);
+        statuses.all(|status| status.is_some_and(|it| it.cores[0].state_bytes < 32 << 20))
     });
     assert_eq!(redis.ask("DBSIZE"), ":420");
 }
 
 #[test]
 fn one_node_grows_to_five_with_a_small_one_and_shrinks_to_three_under_scripts() {
-    let (mut cluster, mut redis) =
-        start(Shape { nodes: 1, smp: 1 }, &["--resp-forward", "--memory=128MiB", STEADY]);
-    fill(&mut redis, 0, 400);
+    let (mut cluster, mut redis) = start(ONE, &["--resp-forward", "--memory=128MiB", STEADY]);
+    fill(&mut redis, "key:", 0..400);
     std::thread::scope(|scope| {
         let (_stop, stopped) = std::sync::mpsc::channel::<()>();
         scope.spawn(move || {
@@ -131,12 +119,8 @@ fn a_cluster_that_was_founded_otherwise_stays_as_it_is() {
     for at_first in ["--resp-forward=false", "--auto-placement=false", "--cluster-version-max=4"] {
         let (mut cluster, _) = start(Shape { nodes: 1, smp: 2 }, &["--resp-forward", at_first]);
         cluster.kill_all();
-        cluster
-            .node(0)
-            .config_mut()
-            .set("resp-forward", true)
-            .unset("auto-placement")
-            .unset("cluster-version-max");
+        cluster.set("resp-forward", true);
+        cluster.node(0).config_mut().unset("auto-placement").unset("cluster-version-max");
         cluster.start_all();
         wait_until("the version allows it", || {
             status(&cluster)["cores"][0]["groups"][0]["version"].as_u64() >= Some(5)

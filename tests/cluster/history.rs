@@ -7,14 +7,14 @@ use sunstar::base::Micros;
 use sunstar::client::Options;
 use sunstar::history::{Finding, History, check};
 use sunstar::load::{self, LoadOptions, Protocol, Report, Workload};
-use sunstar_testbed::{Cluster, Shape};
+use sunstar_testbed::Cluster;
 
 use crate::resp;
-use crate::support::testbed;
+use crate::support::{THREE, testbed};
 
 #[test]
 fn a_load_across_a_killed_leader_is_linearizable() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     let options = LoadOptions { targets: cluster.targets(), ..LoadOptions::default() };
     let (report, findings) = load_and_check(&mut cluster, options);
     assert!(findings[0].checked >= report.ops, "{}", findings[0]);
@@ -22,7 +22,7 @@ fn a_load_across_a_killed_leader_is_linearizable() {
 
 #[test]
 fn what_clients_of_redis_see_of_it_is_linearizable_too() {
-    let (mut cluster, doors) = resp::start_with(Shape { nodes: 3, smp: 1 }, &[]);
+    let (mut cluster, doors) = resp::start_with(THREE, &[]);
     let options = LoadOptions {
         targets: doors.iter().map(ToString::to_string).collect(),
         protocol: Protocol::RespCluster,

@@ -7,14 +7,15 @@ mod scanning;
 mod silent_changes;
 
 use std::fs;
+use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 use sunstar::client::Reply;
 use sunstar::rdb::{Collection, Type, Writer};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Shape};
+use sunstar_testbed::{Cluster, Process, wait_until};
 
-use crate::support::{connect, testbed};
+use crate::support::{ONE, connect, testbed};
 
 const FIXTURE: &[u8] = include_bytes!("../../src/rdb/fixtures/valkey-9.rdb");
 
@@ -22,22 +23,35 @@ const LIBRARY: &str = "#!lua name=library\nredis.register_function('one', functi
 
 /// One node that looks like a single Redis, and a connection to it.
 fn start_for_redis() -> (Cluster, Connection) {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
-    let address = cluster.serve_resp()[0];
-    cluster.pass(&["--resp-forward"]);
-    cluster.start_all();
-    cluster.await_leaders();
-    (cluster, Connection::connect(address))
+    let (cluster, doors) = testbed().start_resp(ONE, &["--resp-forward"]);
+    (cluster, Connection::connect(doors[0]))
 }
 
 /// Commands as an append-only file has them. Their words are separated by `|`.
 fn commands(lines: &[&str]) -> Vec<u8> {
-    let encode = |line: &&str| {
-        let words: Vec<_> =
-            line.split('|').map(|it| format!("${}\r\n{it}\r\n", it.len())).collect();
-        format!("*{}\r\n{}", words.len(), words.concat()).into_bytes()
-    };
+    let encode = |line: &&str| array(&line.split('|').collect::<Vec<_>>()).into_bytes();
     lines.iter().flat_map(encode).collect()
+}
+
+fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+fn array(words: &[impl AsRef<str>]) -> String {
+    words.iter().fold(format!("*{}\r\n", words.len()), |all, word| all + &bulk(word.as_ref()))
+}
+
+/// Starts a live import, and waits until it has caught up. Returns its process, and a function that reads its log.
+fn follow(cluster: &Cluster, source: SocketAddr, flag: &str) -> (Process, impl Fn() -> String) {
+    let (mut command, log) = (testbed().command(), cluster.directory().join("import.log"));
+    command.args(["import", &format!("redis://{source}"), flag, "--target", &cluster.targets()[0]]);
+    let mut import = Process::spawn_logged(&mut command, &log).expect("it runs");
+    let said = move || fs::read_to_string(&log).expect("it was created");
+    wait_until("it catches up", || {
+        assert_eq!(import.exit_status(), None, "{}", said());
+        said().contains("caught up")
+    });
+    (import, said)
 }
 
 /// The report of an import of these bytes.
@@ -47,13 +61,9 @@ fn import(cluster: &Cluster, bytes: &[u8], flags: &[&str]) -> Value {
 }
 
 fn import_from(cluster: &Cluster, source: &str, flags: &[&str]) -> Value {
-    let output = testbed()
-        .command()
-        .current_dir(cluster.directory())
-        .args(["import", source, "--output", "json", "--target", &cluster.targets()[0]])
-        .args(flags)
-        .output()
-        .expect("it runs");
+    let mut command = testbed().command();
+    command.args(["import", source, "--output", "json", "--target", &cluster.targets()[0]]);
+    let output = command.args(flags).current_dir(cluster.directory()).output().expect("it runs");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(output.status.success(), report["error"].is_null(), "{report}");
     report
@@ -73,7 +83,7 @@ fn export(cluster: &Cluster, flags: &[&str]) -> Vec<u8> {
 
 #[test]
 fn only_sound_files_are_imported_and_an_export_comes_back() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let mut client = connect(&cluster);
     client.put(b"earlier", b"1").unwrap();
     // Two more keys, in a database that Sunstar lacks, and no checksum.
@@ -194,12 +204,11 @@ fn long_keys_and_values_are_imported_and_exported_if_the_cluster_version_has_the
         rows.map(|row| format!("{} {}", row["count"], row["reason"].as_str().unwrap())).collect()
     };
 
-    let shape = Shape { nodes: 1, smp: 1 };
-    let old = testbed().start_with(shape, &["--cluster-version-max=3"]);
+    let old = testbed().start_with(ONE, &["--cluster-version-max=3"]);
     let reasons = ["1 empty key", "2 key above 16 KiB", "2 value above 1 MiB"];
     assert_eq!(skipped(import(&old, &file, &[])), reasons);
 
-    let cluster = testbed().start(shape);
+    let cluster = testbed().start(ONE);
     assert_eq!(skipped(import(&cluster, &file, &["--skip-unsupported"])), ["1 key above 60 KiB"]);
     assert_eq!(import(&cluster, &export(&cluster, &[]), &["--flush"])["keys"], 4);
     let mut client = connect(&cluster);

@@ -1,33 +1,22 @@
 //! A look at what real nodes leave on their disks, and at what damage does to it.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::Value;
 use sunstar_test_appends::append_during;
-use sunstar_testbed::Shape;
 
-use crate::support::testbed;
+use crate::support::{ONE, sunstar, testbed};
 
 /// Exit code and JSON of `sunstar inspect`.
 fn inspect(what: &str, path: &Path) -> (Option<i32>, Value) {
-    let output = testbed()
-        .command()
-        .args(["inspect", what, "--output", "json"])
-        .arg(path)
-        .output()
-        .expect("the server's binary runs");
-    let said = String::from_utf8(output.stdout).expect("text");
-    (output.status.code(), serde_json::from_str(&said).unwrap_or(Value::Null))
-}
-
-fn segment(directory: &Path) -> PathBuf {
-    directory.join("core-0").join("segment-0.log")
+    let output = sunstar(["inspect", what, "--output", "json", path.to_str().expect("UTF-8")]);
+    (output.status.code(), serde_json::from_slice(&output.stdout).unwrap_or(Value::Null))
 }
 
 #[test]
 fn what_a_node_leaves_is_sound_until_it_is_damaged() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     append_during(&cluster.targets(), 4, |progress| progress.await_more("for a while", 50));
     let status = cluster.node(0).status().expect("it runs");
     let applied = status.groups().iter().map(|group| group.applied_index).max();
@@ -44,7 +33,7 @@ fn what_a_node_leaves_is_sound_until_it_is_damaged() {
     assert!(applied.is_some() && last >= applied, "{last:?} < {applied:?}");
 
     // The payload of an early batch, which later ones call durable.
-    let path = segment(&directory);
+    let path = directory.join("core-0/segment-0.log");
     let mut bytes = fs::read(&path).expect("its first segment");
     let batches = log["parts"][1]["batches"].as_array().expect("a table").clone();
     let early = batches.iter().find(|batch| batch["records"].as_u64() > Some(0));

@@ -9,12 +9,10 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use sunstar::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Shape, free_address, wait_until};
+use sunstar_testbed::{Cluster, free_address, wait_until};
 
 use crate::resp;
-use crate::support::{connect, testbed};
-
-const ONE: Shape = Shape { nodes: 1, smp: 1 };
+use crate::support::{ONE, connect, testbed};
 
 /// A command that is patient enough for a busy machine. The words of `line` are separated by single blanks.
 fn typed(target: impl ToString + Copy, line: &[u8]) -> Command {

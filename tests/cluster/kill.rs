@@ -6,36 +6,32 @@ use sunstar::base::GroupId;
 use sunstar::client::Options;
 use sunstar::client::blocking::Client;
 use sunstar::wire::client::Outcome;
-use sunstar_test_appends::{Ledger, append_during, assert_all_found};
+use sunstar_test_appends::assert_appends_survive;
 use sunstar_testbed::status::GroupStatus;
 use sunstar_testbed::{Cluster, Node, Shape, wait_for};
 
-use crate::support::{RawConnection, connect, key_of, testbed};
+use crate::support::{RawConnection, THREE, connect, key_of, testbed};
 
 const CLIENTS: usize = 12;
 
 #[test]
 fn the_node_that_leads_most_is_killed_and_comes_back() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    let mut cluster = testbed().start(THREE);
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         progress.await_more("at first", 20);
         let victim = cluster.busiest_leader();
         cluster.node(victim).kill();
         progress.await_more("after a leader was killed", 50);
-        cluster.node(victim).start();
-        cluster.await_leaders();
+        cluster.bring_back(victim);
         progress.await_more("after it came back", 20);
     });
-    assert_nothing_lost(&cluster, &targets, &ledgers);
 }
 
 /// The failure detector knows a process that died: nobody waits for an election timeout, which is
 /// twenty times as long here as a client's patience.
 #[test]
 fn a_killed_leader_is_replaced_without_an_election_timeout() {
-    let mut cluster =
-        testbed().start_with(Shape { nodes: 3, smp: 1 }, &["--election-timeout-ms=600000"]);
+    let mut cluster = testbed().start_with(THREE, &["--election-timeout-ms=600000"]);
     let (victim, group) = a_leader(&cluster);
     let survivor = cluster.node((victim + 1) % 3).config().client;
     let (mut connection, _) = RawConnection::greet(survivor, group);
@@ -49,34 +45,28 @@ fn a_killed_leader_is_replaced_without_an_election_timeout() {
 #[test]
 fn each_node_is_killed_in_turn() {
     let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         for victim in 0..3 {
             progress.await_more("before a kill", 10);
             cluster.node(victim).kill();
             progress.await_more("with one node less", 10);
-            cluster.node(victim).start();
-            cluster.await_leaders();
+            cluster.bring_back(victim);
         }
         progress.await_more("with all back", 10);
     });
-    assert_nothing_lost(&cluster, &targets, &ledgers);
 }
 
 #[test]
 fn all_nodes_are_killed_at_once_and_come_back() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    let mut cluster = testbed().start(THREE);
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         for _ in 0..2 {
             progress.await_more("before the lights go out", 20);
             cluster.kill_all();
-            cluster.nodes().iter_mut().for_each(Node::start);
-            cluster.await_leaders();
+            cluster.start_all();
         }
         progress.await_more("after that", 20);
     });
-    assert_nothing_lost(&cluster, &targets, &ledgers);
 }
 
 /// Entries that have left the leader's memory are still on its disk: no snapshot is sent of a group whose
@@ -84,15 +74,14 @@ fn all_nodes_are_killed_at_once_and_come_back() {
 #[test]
 fn a_node_that_was_away_for_long_is_sent_entries_from_the_disk() {
     const VALUES: usize = 60;
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     cluster.node(0).kill();
     let mut client = connect(&cluster);
     let value = vec![b'v'; 900 << 10];
     for i in 0..VALUES {
         client.put(format!("{{one group}}{i}").as_bytes(), &value).expect("a write");
     }
-    cluster.node(0).start();
-    cluster.await_leaders();
+    cluster.bring_back(0);
     cluster.assert_replicas_agree();
     let nodes: Vec<_> = cluster.all().iter().filter_map(Node::status).collect();
     let cores = || nodes.iter().flat_map(|node| &node.cores);
@@ -115,15 +104,14 @@ fn a_paused_leader_wakes_without_its_lease() {
 }
 
 fn pause_a_leader(arguments: &[&str]) {
-    let mut cluster = testbed().start_with(Shape { nodes: 3, smp: 1 }, arguments);
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    let mut cluster = testbed().start_with(THREE, arguments);
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         progress.await_more("at first", 10);
-        let (sleeper, group) = a_leader(&cluster);
+        let (sleeper, group) = a_leader(cluster);
         let (mut old, _) = RawConnection::greet(cluster.node(sleeper).config().client, group);
         let key = key_of(&old.map(), group);
         let impatient = Options::default().with_request_timeout(Duration::from_millis(500));
-        let mut client = Client::connect(&targets, impatient).expect("it serves");
+        let mut client = Client::connect(&cluster.targets(), impatient).expect("it serves");
         client.put(&key, b"old").expect("a write");
         cluster.node(sleeper).pause();
         client.put(&key, b"new").expect("a write without the old leader");
@@ -134,7 +122,6 @@ fn pause_a_leader(arguments: &[&str]) {
         assert!(reply.outcome != Outcome::Ok || reply.value == b"new", "stale: {reply:?}");
         progress.await_more("after it woke", 20);
     });
-    assert_nothing_lost(&cluster, &targets, &ledgers);
 }
 
 /// The node that leads most, by position, and one of its groups.
@@ -143,10 +130,4 @@ fn a_leader(cluster: &Cluster) -> (usize, GroupId) {
         let position = cluster.busiest_leader();
         Some((position, GroupId(*cluster.all()[position].status()?.led().first()?)))
     })
-}
-
-fn assert_nothing_lost(cluster: &Cluster, targets: &[String], ledgers: &[Ledger]) {
-    assert!(ledgers.iter().all(|ledger| ledger.count() > 0));
-    assert_all_found(targets, ledgers);
-    cluster.assert_replicas_agree();
 }

@@ -7,15 +7,13 @@ use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
 use crate::support::{connect, testbed};
 
-const THREE: Shape = Shape { nodes: 3, smp: 2 };
-
-fn await_merging(cluster: &Cluster, lanes: usize) {
-    wait_until("every node merges the lanes of g1, and each has another leader", || {
+pub(crate) fn await_merging(cluster: &Cluster, group: GroupId, lanes: usize) {
+    wait_until("every node merges the lanes, and each has another leader", || {
         let leaders = cluster.await_leader_of_each();
-        let of_group = leaders.iter().filter(|(lane, _)| GroupId(**lane).base() == GroupId(1));
+        let of_group = leaders.iter().filter(|(lane, _)| GroupId(**lane).base() == group);
         let leaders: BTreeSet<_> = of_group.map(|(_, leader)| leader).collect();
         let merging = cluster.all().iter().filter_map(Node::status).filter(|status| {
-            status.groups().iter().any(|it| it.group == 1 && it.lanes.len() == lanes)
+            status.groups().iter().any(|it| it.group == group.0 && it.lanes.len() == lanes)
         });
         leaders.len() == lanes && merging.count() == 3
     });
@@ -32,35 +30,33 @@ fn assert_refuses(node: &mut Node, lanes: u16, cause: &str) {
 
 #[test]
 fn the_founders_lanes_hold_for_all_nodes_and_all_starts() {
-    let mut cluster = testbed().prepare(THREE);
+    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 2 });
     cluster.set("groups", 1);
     cluster.node(0).config_mut().set("lanes", 3);
     cluster.node(0).start();
     assert_refuses(cluster.node(1), 2, "n1 runs with --lanes 3");
     cluster.nodes().iter_mut().skip(1).for_each(Node::start);
     cluster.await_leaders();
-    await_merging(&cluster, 3);
+    await_merging(&cluster, GroupId(1), 3);
     assert_eq!(connect(&cluster).append(b"k", b"a").unwrap().value, 1);
 
     cluster.kill_all();
     assert_refuses(cluster.node(0), 1, "began with --lanes 3");
     cluster.start_all();
-    cluster.await_leaders();
-    await_merging(&cluster, 3);
+    await_merging(&cluster, GroupId(1), 3);
     assert_eq!(connect(&cluster).append(b"k", b"b").unwrap().value, 2);
 
     // A founder that has lost its disk and its flag still knows its cluster.
     let founder = cluster.node(0);
-    founder.kill();
-    std::fs::remove_dir_all(&founder.config().data_dir).unwrap();
+    founder.wipe();
     founder.config_mut().set("initial-cluster-state", "existing");
     founder.start();
-    wait_until("it returns", || founder.log_since_start().contains("by another data directory"));
+    founder.await_log("by another data directory");
 }
 
 #[test]
 fn a_lane_is_preferred_where_it_was_moved() {
-    let cluster = testbed().start_with(THREE, &["--groups=1", "--lanes=2"]);
+    let cluster = testbed().start_with(Shape { nodes: 3, smp: 2 }, &["--groups=1", "--lanes=2"]);
     let ctl = cluster.ctl();
     ctl.await_health();
     let preferred = || ctl.done(&["groups"])["groups"][0]["other_leaders"][0].clone();

@@ -7,12 +7,10 @@ use sunstar::base::GroupId;
 use sunstar::client::ClientTls;
 use sunstar_test_authority::Authority;
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::wait_until;
 
 use crate::resp::start;
-use crate::support::{RawConnection, key_of, testbed};
-
-const ONE: Shape = Shape { nodes: 1, smp: 1 };
+use crate::support::{ONE, RawConnection, THREE, key_of, testbed};
 
 fn send(door: SocketAddr, commands: &str) -> TcpStream {
     let mut stream = TcpStream::connect(door).expect("the node listens");
@@ -82,7 +80,7 @@ fn close_notify_ends_only_the_input() {
 
 #[test]
 fn a_native_client_is_answered_after_its_last_frame() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     let (mut connection, _) = RawConnection::greet(cluster.node(0).config().client, GroupId(1));
     let key = key_of(&connection.map(), GroupId(1));
     (1..=50).for_each(|request| connection.send_read(request, GroupId(1), &key));
@@ -95,7 +93,7 @@ fn a_native_client_is_answered_after_its_last_frame() {
 
 #[test]
 fn no_job_goes_to_a_worker_that_has_left() {
-    let (_cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
+    let (_cluster, doors) = start(THREE, true);
     let mut producer = Connection::connect(doors[0]);
     for (job, &door) in doors.iter().cycle().take(12).enumerate() {
         let mut observer = Connection::connect(door);

@@ -2,10 +2,10 @@
 
 use std::net::TcpListener;
 
-use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
 use sunstar_testbed::{Cluster, Node, NodeConfig, Shape, free_address, wait_until};
 
-use crate::support::{STEADY, connect, testbed};
+use crate::support::{ONE, STEADY, THREE, assert_serves, testbed};
 
 #[test]
 fn nodes_that_are_asked_to_stop_do_and_find_everything_again() {
@@ -16,27 +16,22 @@ fn nodes_that_are_asked_to_stop_do_and_find_everything_again() {
         let status = node.terminate();
         assert!(status.success(), "node {}: {status}", node.config().id);
     }
-    cluster.nodes().iter_mut().for_each(Node::start);
-    cluster.await_leaders();
+    cluster.start_all();
     assert_all_found(&targets, &ledgers);
     cluster.assert_replicas_agree();
 }
 
 #[test]
 fn a_node_that_is_asked_to_stop_under_load_does() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, 8, |progress| {
+    let mut cluster = testbed().start(THREE);
+    assert_appends_survive(&mut cluster, 8, |cluster, progress| {
         progress.await_more("at first", 20);
         let leader = cluster.busiest_leader();
         let status = cluster.node(leader).terminate();
         assert!(status.success(), "{status}");
         progress.await_more("with one node less", 20);
-        cluster.node(leader).start();
-        cluster.await_leaders();
+        cluster.bring_back(leader);
     });
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 /// A rolling restart: no client sees an error, and nothing is done twice.
@@ -44,30 +39,25 @@ fn a_node_that_is_asked_to_stop_under_load_does() {
 fn a_node_that_is_asked_to_stop_hands_its_groups_over_first() {
     // A node gives up handing over after two election timeouts.
     let mut cluster = testbed().start_with(Shape { nodes: 3, smp: 2 }, &[STEADY]);
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, 8, |progress| {
+    assert_appends_survive(&mut cluster, 8, |cluster, progress| {
         for leaving in 0..3 {
             progress.await_more("before a stop", 20);
-            let led = led_with_terms(cluster.node(leaving));
+            let before = cluster.node(leaving).status().expect("it runs");
             let id = cluster.node(leaving).config().id;
             assert!(cluster.node(leaving).terminate().success());
             // Nobody had to miss it: the successors led, in a later term, before it was gone.
             for node in cluster.nodes().iter().filter(|node| node.config().id != id) {
                 let status = node.status().expect("it runs");
-                for group in status.groups() {
-                    let Some((_, term)) = led.iter().find(|(led, _)| *led == group.group) else {
-                        continue;
-                    };
-                    assert!(group.leader != Some(id) && group.term > *term, "{group:?}");
+                for led in before.groups().into_iter().filter(|group| group.is_leader()) {
+                    for group in status.replicas().filter(|group| group.group == led.group) {
+                        assert!(group.leader != Some(id) && group.term > led.term, "{group:?}");
+                    }
                 }
             }
             progress.await_more("with one node less", 20);
-            cluster.node(leaving).start();
-            cluster.await_leaders();
+            cluster.bring_back(leaving);
         }
     });
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 /// Whoever is back first leads everything, and hands over to those who ought to lead when they are back.
@@ -83,8 +73,7 @@ fn leaders_are_spread_over_nodes_and_cores_again_after_all_nodes_were_down() {
         let leads = |node: &Node| node.status().map_or(0, |status| status.led().len());
         cluster.all().iter().map(leads).sum::<usize>() == 6
     });
-    cluster.node(0).start();
-    cluster.await_leaders();
+    cluster.bring_back(0);
     await_spread(&cluster);
 }
 
@@ -98,16 +87,9 @@ fn await_spread(cluster: &Cluster) {
     });
 }
 
-/// The groups that a node leads, with their terms.
-fn led_with_terms(node: &Node) -> Vec<(u32, u64)> {
-    let status = node.status().expect("it runs");
-    let led = status.groups().into_iter().filter(|group| group.role == "leader");
-    led.map(|group| (group.group, group.term)).collect()
-}
-
 #[test]
 fn a_node_whose_terminal_is_gone_goes_on() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     cluster.node(0).hang_up();
     wait_until("it has read its log level anew", || cluster.all()[0].log().contains("SIGHUP"));
     assert!(cluster.node(0).is_running());
@@ -116,13 +98,12 @@ fn a_node_whose_terminal_is_gone_goes_on() {
 
 #[test]
 fn a_node_alone_serves_and_survives_its_death() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 4, |progress| {
         for _ in 0..3 {
             progress.await_more("before a kill", 20);
-            cluster.node(0).kill();
-            cluster.node(0).start();
+            cluster.node(0).restart();
             cluster.await_leaders();
         }
         progress.await_more("after the last", 20);
@@ -132,7 +113,7 @@ fn a_node_alone_serves_and_survives_its_death() {
 
 #[test]
 fn what_does_not_belong_together_does_not_start() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     let running = cluster.node(0).config().clone();
     let elsewhere = NodeConfig {
         client: free_address(),
@@ -158,7 +139,7 @@ fn what_does_not_belong_together_does_not_start() {
 
 #[test]
 fn a_directory_is_for_one_node_of_one_cluster_only() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     assert!(cluster.node(0).terminate().success());
     let config = cluster.node(0).config().clone();
     let directory = config.data_dir.display().to_string();
@@ -167,14 +148,13 @@ fn a_directory_is_for_one_node_of_one_cluster_only() {
     assert_refused(&other_cluster, "another cluster's directory", &[&directory, "cluster"]);
     let other_node = NodeConfig { id: 2, ..config };
     assert_refused(&other_node, "another node's directory", &[&directory]);
-    cluster.node(0).start();
-    cluster.await_leaders();
+    cluster.bring_back(0);
     assert_serves(&cluster);
 }
 
 #[test]
 fn the_addresses_are_free_again_after_a_stop() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     let config = cluster.node(0).config().clone();
     assert!(TcpListener::bind(config.client).is_err());
     assert!(cluster.node(0).terminate().success());
@@ -193,10 +173,4 @@ fn assert_refused(config: &NodeConfig, why: &str, named: &[&str]) {
     for part in named {
         assert!(said.contains(part), "{why}: `{part}` is not named in:\n{said}");
     }
-}
-
-fn assert_serves(cluster: &Cluster) {
-    let mut client = connect(cluster);
-    client.put(b"key", b"value").expect("a write");
-    assert_eq!(client.get(b"key").expect("a read").value.as_deref(), Some(&b"value"[..]));
 }

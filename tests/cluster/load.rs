@@ -3,11 +3,10 @@
 use std::process::Output;
 
 use serde_json::Value;
-use sunstar_testbed::Shape;
 use sunstar_testbed::resp::Connection;
 
 use crate::resp::start;
-use crate::support::testbed;
+use crate::support::{ONE, testbed};
 
 fn bench(line: &str) -> Output {
     testbed().command().arg("bench").args(line.split(' ')).output().expect("the program runs")
@@ -24,7 +23,7 @@ fn reports(line: &str) -> Vec<Value> {
 
 #[test]
 fn every_type_is_loaded_in_both_protocols_and_stays_bounded() {
-    let (cluster, doors) = start(Shape { nodes: 1, smp: 1 }, true);
+    let (cluster, doors) = start(ONE, true);
     let mut redis = Connection::connect(doors[0]);
     for (protocol, target) in
         [("native", cluster.targets()[0].clone()), ("resp", doors[0].to_string())]
@@ -61,7 +60,7 @@ fn every_type_is_loaded_in_both_protocols_and_stays_bounded() {
 
 #[test]
 fn a_sweep_reports_each_rate_and_draws_them() {
-    let (cluster, _) = start(Shape { nodes: 1, smp: 1 }, true);
+    let (cluster, _) = start(ONE, true);
     let (target, chart) = (&cluster.targets()[0], cluster.directory().join("sweep.svg"));
     let line = format!("--target {target} --duration 1s --sweep 2,1 --svg {}", chart.display());
     let rates: Vec<_> = reports(&line).iter().map(|it| it["rate"].clone()).collect();

@@ -4,7 +4,7 @@ use sunstar::base::limits::{LONG_KEY_MAX, VALUE_MAX};
 use sunstar::client::{ClientError, Command, Multi, MultiAnswer, Rejection, Reply};
 use sunstar_testbed::Shape;
 
-use crate::support::{connect, testbed};
+use crate::support::{ONE, THREE, connect, testbed};
 
 fn bytes(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
@@ -34,7 +34,7 @@ fn every_operation_takes_any_key_and_long_values() {
 
 #[test]
 fn reads_behind_that_of_a_long_string_see_no_earlier_state() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let mut client = connect(&cluster);
     client.put(b"{t}long", &bytes(2 * VALUE_MAX)).unwrap();
     let reads = [b"{t}long", b"{t}none"].map(|key| client.submit(Command::Get { key }).unwrap());
@@ -45,7 +45,7 @@ fn reads_behind_that_of_a_long_string_see_no_earlier_state() {
 
 #[test]
 fn a_long_batch_happens_whole_or_not_at_all() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let (mut client, value) = (connect(&cluster), bytes(200));
     let keys: Vec<_> = (0..20_000).map(|number| format!("{{t}}{number}")).collect();
     let puts = keys.iter().fold(Multi::new(), |batch, key| batch.put(key.as_bytes(), &value));
@@ -64,7 +64,7 @@ fn a_long_batch_happens_whole_or_not_at_all() {
 
 #[test]
 fn a_long_append_runs_once_although_its_leader_dies() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     let (mut client, value) = (connect(&cluster), bytes(6 * VALUE_MAX));
     for round in 0..3 {
         let ticket = client.submit(Command::Append { key: b"log", value: &value }).unwrap();
@@ -86,7 +86,7 @@ fn a_long_append_runs_once_although_its_leader_dies() {
 
 #[test]
 fn a_value_beyond_the_memory_is_refused_before_it_is_sent() {
-    let cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &["--memory=32MiB"]);
+    let cluster = testbed().start_with(ONE, &["--memory=32MiB"]);
     let mut client = connect(&cluster);
     client.put(b"key", b"old").unwrap();
     let frames = client.counters().frames_sent;

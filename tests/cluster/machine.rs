@@ -5,15 +5,13 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use serde_json::{Value, json};
-use sunstar_testbed::{Node, Shape, process, wait_for};
+use sunstar_testbed::{Node, process, wait_for};
 
-use crate::support::testbed;
-
-const ALONE: Shape = Shape { nodes: 1, smp: 1 };
+use crate::support::{ONE, THREE, sunstar, testbed};
 
 #[test]
 fn check_measures_the_disk_and_leaves_nothing_behind() {
-    let mut cluster = testbed().prepare(ALONE);
+    let mut cluster = testbed().prepare(ONE);
     let node = cluster.node(0);
     let (code, report) = check(node, &[]);
     assert_eq!(code, 0, "{report}");
@@ -43,14 +41,14 @@ fn check_reports_every_failure_with_its_remedy() {
 
 #[test]
 fn check_refuses_a_password_file_that_the_node_could_not_read() {
-    let mut cluster = testbed().prepare(ALONE);
+    let mut cluster = testbed().prepare(ONE);
     let (status, text) = cluster.node(0).config().run("check", &["--password-file=no-such-file"]);
     assert!(status.code() == Some(2) && text.contains("no-such-file"), "{text}");
 }
 
 #[test]
 fn check_leaves_the_disk_of_a_running_node_alone() {
-    let mut cluster = testbed().start(ALONE);
+    let mut cluster = testbed().start(ONE);
     let (code, report) = check(cluster.node(0), &[]);
     assert!(code == 0 && report["disk"].is_null(), "{report}");
     assert_eq!(check(cluster.node(0), &["--strict"]).0, 1);
@@ -59,7 +57,7 @@ fn check_leaves_the_disk_of_a_running_node_alone() {
 
 #[test]
 fn a_node_uses_a_saved_profile_and_ignores_a_damaged_one() {
-    let mut cluster = testbed().prepare(ALONE);
+    let mut cluster = testbed().prepare(ONE);
     assert_eq!(check(cluster.node(0), &["--save"]).0, 0);
     let path = cluster.node(0).config().data_dir.join("disk.json");
     let mut profile: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
@@ -88,7 +86,7 @@ fn a_first_node_tells_systemd_that_it_started_while_it_awaits_its_peers() {
             String::from_utf8_lossy(&bytes[..length]).contains(wanted).then_some(())
         });
     };
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().prepare(THREE);
     let node = cluster.node(0);
     node.config_mut().environment.insert("NOTIFY_SOCKET".into(), format!("@{name}"));
     node.start();
@@ -126,19 +124,19 @@ fn check(node: &Node, more: &[&str]) -> (i32, Value) {
     (status.code().expect("no signal"), serde_json::from_str(report).expect(&text))
 }
 
-fn printed(arguments: &[&str]) -> String {
-    let output = testbed().command().args(arguments).output().expect("the program runs");
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).expect("text")
-}
-
 #[test]
 fn a_node_that_zeroes_no_segments_writes_little_at_its_first_start() {
-    let mut cluster = testbed().start_with(ALONE, &["--zero-log-segments=false"]);
+    let mut cluster = testbed().start_with(ONE, &["--zero-log-segments=false"]);
     let node = cluster.node(0);
     let second = node.config().data_dir.join("core-0/segment-1.log");
     wait_for("a second segment is ready", || second.exists().then_some(()));
     let counts = fs::read_to_string(format!("/proc/{}/io", node.process().pid())).unwrap();
     let written = counts.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap();
     assert!(written.parse::<u64>().unwrap() < 16 << 20, "{written}");
+}
+
+fn printed(arguments: &[&str]) -> String {
+    let output = sunstar(arguments);
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
 }

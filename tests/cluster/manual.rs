@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Output;
 
 use serde_json::Value;
 use sunstar::io::ROUTES;
 use sunstar::reactor::{GroupOperation, PlacementOperation};
 use sunstar::server::SETTINGS;
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Node, Shape, http, wait_for, wait_until};
+use sunstar_testbed::{Node, http, wait_for, wait_until};
 
 use crate::resp;
-use crate::support::testbed;
+use crate::support::{ONE, THREE, sunstar, testbed};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -75,7 +74,7 @@ fn request_bodies_are_valid() {
 fn the_tables_of_fields_are_what_nodes_serve() {
     let mut served = BTreeSet::new();
     let mut note = |section: &str, value: Value| collect_fields(section, &value, &mut served);
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().prepare(THREE);
     cluster.node(0).start();
     note("Node status", await_field(cluster.node(0), "/status", "awaits"));
 
@@ -98,8 +97,7 @@ fn the_tables_of_fields_are_what_nodes_serve() {
     note("Placement", post(cluster.node(0), "/placement", r#"{"operation":"history","last":1}"#));
 
     let lost = cluster.node(1);
-    lost.kill();
-    std::fs::remove_dir_all(&lost.config().data_dir).expect("it was there");
+    lost.wipe();
     lost.start();
     note("Node status", await_field(cluster.node(0), "/status", "remedy"));
     note("Node replacement", post(cluster.node(0), "/member/n2", "{}"));
@@ -109,7 +107,7 @@ fn the_tables_of_fields_are_what_nodes_serve() {
 
 #[test]
 fn the_table_of_redis_commands_is_what_a_node_serves() {
-    let (_cluster, addresses) = resp::start(Shape { nodes: 1, smp: 1 }, false);
+    let (_cluster, addresses) = resp::start(ONE, false);
     let served = Connection::connect(addresses[0]).ask("COMMAND LIST").to_uppercase();
     let page = read("docs/redis.md");
     let documented = rows(&page, "Family").flat_map(|row| quoted(row[1]));
@@ -119,8 +117,7 @@ fn the_table_of_redis_commands_is_what_a_node_serves() {
 /// An example is one command without quoted arguments, followed by a reply of one line.
 #[test]
 fn redis_examples_give_the_replies_shown() {
-    let (_cluster, addresses) = resp::start(Shape { nodes: 1, smp: 1 }, false);
-    let mut redis = Connection::connect(addresses[0]);
+    let (_cluster, mut redis) = resp::start_connected(ONE, false);
     let mut count = 0;
     for page in pages().filter(|page| page.contains("$ redis-cli ")) {
         wait_until("the node is empty", || redis.ask("FLUSHALL") == "+OK");
@@ -150,10 +147,6 @@ fn as_redis_cli_prints(reply: &str) -> String {
         Some(("-", error)) => format!("(error) {error}"),
         _ => format!("\"{reply}\""),
     }
-}
-
-fn sunstar<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Output {
-    testbed().command().args(arguments).output().expect("the program runs")
 }
 
 /// The arguments of each `sunstar` command that follows a prompt or stands in backquotes.

@@ -1,9 +1,11 @@
 //! Groups move to other nodes under load: nothing fails, nothing is in doubt, nothing is lost.
 
+use serde_json::{Value, json};
+use sunstar_test_appends::assert_appends_survive;
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use crate::support::testbed;
+use crate::support::{THREE, testbed};
 
 const CLIENTS: usize = 6;
 
@@ -35,18 +37,15 @@ fn all_three_nodes_of_a_group_are_replaced_by_three_others_in_one_change() {
 
 #[test]
 fn leadership_is_transferred_again_and_again() {
-    let cluster = testbed().start(Shape { nodes: 3, smp: 1 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    let mut cluster = testbed().start(THREE);
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         for turn in 0..9 {
             progress.await_more("between transfers", 3);
             let (asked, to) = (1 + turn % 2, format!("n{}", 1 + turn % 3));
-            group(&cluster, asked, &["transfer", "g1", &to]).expect("done");
+            group(cluster, asked, &["transfer", "g1", &to]).expect("done");
         }
         progress.await_more("after the last", 3);
     });
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 #[test]
@@ -55,13 +54,13 @@ fn one_node_comes_as_a_learner_is_promoted_and_goes() {
     assert_eq!(holders(&cluster, 1), [1, 2, 3]);
     let step = |words: &[&str]| group(&cluster, 4, words);
     let added = step(&["add", "g1", "n4", "--learner"]).expect("done");
-    assert_eq!((&added["learners"], holders(&cluster, 1).len()), (&serde_json::json!([4]), 4));
+    assert_eq!((&added["learners"], holders(&cluster, 1).len()), (&json!([4]), 4));
     let promoted = step(&["promote", "g1", "n4"]).expect("done");
-    assert_eq!(promoted["voters"], serde_json::json!([1, 2, 3, 4]));
+    assert_eq!(promoted["voters"], json!([1, 2, 3, 4]));
     step(&["add", "g1", "n4"]).expect("is so already");
     step(&["remove", "g1", "n2"]).expect("done");
     let members = step(&["members", "g1"]).expect("answered");
-    assert_eq!(members["voters"], serde_json::json!([1, 3, 4]));
+    assert_eq!(members["voters"], json!([1, 3, 4]));
     for (words, reason) in [
         (&["remove", "g1", "n2"][..], "not-a-member"),
         (&["add", "g1", "n9"], "unknown-node"),
@@ -83,11 +82,7 @@ fn holders(cluster: &Cluster, group: u32) -> Vec<u64> {
 }
 
 /// `sunstar ctl group`, asking a node; what it prints, as an error if it failed.
-fn group(
-    cluster: &Cluster,
-    node: usize,
-    words: &[&str],
-) -> Result<serde_json::Value, serde_json::Value> {
+fn group(cluster: &Cluster, node: usize, words: &[&str]) -> Result<Value, Value> {
     let (code, json) = cluster.all()[node - 1].ctl().json(&[&["group"], words].concat());
     if code == 0 { Ok(json) } else { Err(json) }
 }

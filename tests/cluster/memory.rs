@@ -2,27 +2,22 @@
 //! connections hold is bounded, too, and who holds most pays for it.
 
 use sunstar::base::GroupId;
+use sunstar::client::blocking::Client;
 use sunstar::client::{ClientError, Rejection};
 use sunstar::wire::client::Outcome;
 use sunstar::wire::frame::{FrameKind, append_frame};
 use sunstar_testbed::{Shape, wait_until};
 
-use crate::support::{RawConnection, connect, key_of, testbed};
+use crate::support::{ONE, RawConnection, THREE, connect, key_of, testbed};
 
 /// Of which about a hundred fill the memory that these nodes are given.
 static VALUE: [u8; 300 << 10] = [b'v'; 300 << 10];
 
 #[test]
 fn writes_past_the_bound_are_refused_until_deletes_make_room() {
-    let cluster = testbed().start_with(Shape { nodes: 3, smp: 1 }, &["--memory=32MiB"]);
+    let cluster = testbed().start_with(THREE, &["--memory=32MiB"]);
     let mut client = connect(&cluster);
-    let written = (0..1_000)
-        .find(|number| match client.put(key(*number).as_bytes(), &VALUE) {
-            Ok(_) => false,
-            Err(ClientError::Rejected(Rejection::MemoryFull)) => true,
-            Err(error) => panic!("{error}"),
-        })
-        .expect("the memory fills up");
+    let written = fill(&mut client, key);
     assert!(written > 32, "refused after {written} values of 300 KiB");
     for node in cluster.all() {
         let core = &node.status().expect("it runs").cores[0];
@@ -63,12 +58,7 @@ fn one_slot_gets_the_memory_of_all_cores_and_gives_it_back() {
     for group in [GroupId(1), GroupId(2)] {
         let tag = String::from_utf8(key_of(&map, group)).expect("text");
         let key = |number: usize| format!("{{{tag}}}{number}").into_bytes();
-        let is_refused = |&number: &usize| match client.put(&key(number), &VALUE) {
-            Ok(_) => false,
-            Err(ClientError::Rejected(Rejection::MemoryFull)) => true,
-            Err(error) => panic!("{error}"),
-        };
-        let written = (0..1_000).find(is_refused).expect("the memory fills up");
+        let written = fill(&mut client, key);
         let cores = cluster.node(0).status().expect("it runs").cores;
         let used: u64 = cores.iter().map(|core| core.state_bytes).sum();
         assert!((62 << 20..=64 << 20).contains(&used), "{group} is refused at {used} bytes");
@@ -85,7 +75,7 @@ fn many_connections_hold_no_more_than_one_bound() {
     const GREEDY: usize = 96;
     const MIB: usize = 1 << 20;
     static LARGE: [u8; MIB] = [b'v'; MIB];
-    let mut cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &["--memory=32MiB"]);
+    let mut cluster = testbed().start_with(ONE, &["--memory=32MiB"]);
     let address = cluster.node(0).config().client;
     let mut client = connect(&cluster);
     let (mut asking, _) = RawConnection::greet(address, GroupId(1));
@@ -132,4 +122,14 @@ fn many_connections_hold_no_more_than_one_bound() {
 
 fn key(number: usize) -> String {
     format!("{{k}}{number}")
+}
+
+/// Writes numbered keys until the memory is full, and returns how many were accepted.
+fn fill<K: AsRef<[u8]>>(client: &mut Client, key: impl Fn(usize) -> K) -> usize {
+    let is_refused = |&number: &usize| match client.put(key(number).as_ref(), &VALUE) {
+        Ok(_) => false,
+        Err(ClientError::Rejected(Rejection::MemoryFull)) => true,
+        Err(error) => panic!("{error}"),
+    };
+    (0..1_000).find(is_refused).expect("the memory fills up")
 }

@@ -1,11 +1,12 @@
 //! A group that each of three nodes leads a lane of: one after the other dies under load.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use sunstar::base::GroupId;
-use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Cluster, Node, Progress, Shape, wait_for, wait_until};
+use sunstar_test_appends::assert_appends_survive;
+use sunstar_testbed::{Cluster, Progress, Shape, wait_for};
 
+use crate::lanes::await_merging;
 use crate::support::testbed;
 
 const CLIENTS: usize = 6;
@@ -16,7 +17,7 @@ const GROUP: GroupId = GroupId(7);
 fn who_leads_a_lane_is_killed_and_the_others_go_on_and_give_it_back() {
     under_load(&[], |cluster, progress| {
         for victim in 0..3 {
-            await_three_leaders(cluster);
+            await_merging(cluster, GROUP, 3);
             kill_and_restart(cluster, victim, progress);
         }
     });
@@ -40,10 +41,7 @@ fn under_load(arguments: &[&str], disturb: impl FnOnce(&mut Cluster, &Progress))
     cluster.ctl().done(&["leave", "g1,g2,g3,g4,g5,g6", "--wait"]);
     // As `ctl drain --wait` asks of every lane.
     cluster.ctl().done(&["group", "members", "g7.1"]);
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| disturb(&mut cluster, progress));
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
+    assert_appends_survive(&mut cluster, CLIENTS, disturb);
 }
 
 /// Demands that all lanes go on while the node is dead.
@@ -56,21 +54,7 @@ fn kill_and_restart(cluster: &mut Cluster, victim: usize, progress: &Progress) {
     progress.await_more("with one leader dead", 2);
     let after = committed(cluster, survivor);
     assert!(before.iter().all(|(lane, index)| after[lane] > *index), "{before:?} {after:?}");
-    cluster.node(victim).start();
-    cluster.await_leaders();
-}
-
-/// Waits until all nodes merge three lanes, each led by another of them.
-fn await_three_leaders(cluster: &Cluster) {
-    wait_until("each node leads a lane", || {
-        let leaders = cluster.await_leader_of_each();
-        let lanes = [0, 1, 2].map(|lane| GROUP.with_lane(lane).0);
-        let leaders: BTreeSet<_> = lanes.iter().filter_map(|lane| leaders.get(lane)).collect();
-        let merged = cluster.all().iter().filter_map(Node::status).filter(|status| {
-            status.groups().iter().any(|it| it.group == GROUP.0 && it.lanes.len() == 3)
-        });
-        leaders.len() == 3 && merged.count() == 3
-    });
+    cluster.bring_back(victim);
 }
 
 /// How far a node knows the lanes to be committed.

@@ -8,7 +8,7 @@ use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, wait_for, wait_until};
 
 use crate::resp;
-use crate::support::{connect, testbed};
+use crate::support::{ONE, THREE, connect, testbed};
 
 #[test]
 fn metrics_count_the_commands_of_both_protocols() {
@@ -44,7 +44,7 @@ fn metrics_count_the_commands_of_both_protocols() {
 
 #[test]
 fn a_redis_client_that_is_closed_for_its_replies_is_counted() {
-    let (cluster, addresses) = resp::start(Shape { nodes: 1, smp: 1 }, false);
+    let (cluster, addresses) = resp::start(ONE, false);
     let mut redis = Connection::connect(addresses[0]);
     redis
         .call(&["CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0"])
@@ -59,7 +59,7 @@ fn a_redis_client_that_is_closed_for_its_replies_is_counted() {
 
 #[test]
 fn one_node_tells_of_the_problems_of_another() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     cluster.ctl().await_health();
     let [n1, n2, _] = cluster.all() else { unreachable!() };
     n2.process().limit_descriptors(48);

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Shape, free_address, wait_until};
+use sunstar_testbed::{Cluster, free_address, wait_until};
 
 use crate::manual::{between, read};
 use crate::resp::start;
-use crate::support::{STEADY, testbed};
+use crate::support::{ONE, STEADY, THREE, sunstar, testbed};
 
 /// Gives each node a plain listener.
 fn serve_plain(cluster: &mut Cluster) -> Vec<SocketAddr> {
@@ -21,7 +21,7 @@ fn serve_plain(cluster: &mut Cluster) -> Vec<SocketAddr> {
 
 #[test]
 fn one_cluster_serves_plain_and_cluster_clients() {
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().prepare(THREE);
     let (for_cluster, for_plain) = (cluster.serve_resp(), serve_plain(&mut cluster));
     cluster.pass(&[STEADY, "--groups=3"]);
     cluster.start_all();
@@ -77,7 +77,7 @@ fn one_cluster_serves_plain_and_cluster_clients() {
 
 #[test]
 fn bench_names_a_wrong_port_of_a_node_with_only_a_plain_listener() {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().prepare(ONE);
     let plain = serve_plain(&mut cluster)[0];
     cluster.start_all();
     assert_eq!(Connection::connect(plain).ask("MSET a 1 b 2"), "+OK");
@@ -88,8 +88,7 @@ fn bench_names_a_wrong_port_of_a_node_with_only_a_plain_listener() {
         ("resp", config.client, "is a port for native clients"),
         ("resp-cluster", plain, "cluster support disabled"),
     ] {
-        let arguments = ["bench", "--protocol", protocol, "--target", &address.to_string()];
-        let output = testbed().command().args(arguments).output().unwrap();
+        let output = sunstar(["bench", "--protocol", protocol, "--target", &address.to_string()]);
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains("within 1 s") && said.contains(cause), "{said}");
         assert_eq!(output.status.code(), Some(2));
@@ -98,7 +97,7 @@ fn bench_names_a_wrong_port_of_a_node_with_only_a_plain_listener() {
 
 #[test]
 fn every_forwarding_node_lists_any_slot_in_the_order_of_a_pipeline() {
-    let (_cluster, addresses) = start(Shape { nodes: 3, smp: 1 }, true);
+    let (_cluster, addresses) = start(THREE, true);
     let steps = [
         ("CLUSTER KEYSLOT a", ":15495"),
         ("MSET a 1 b 2", "+OK"),
@@ -120,7 +119,7 @@ fn every_forwarding_node_lists_any_slot_in_the_order_of_a_pipeline() {
 
 #[test]
 fn a_mixed_cluster_is_reported_and_stays_healthy() {
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().prepare(THREE);
     let addresses = cluster.serve_resp();
     cluster.set("auto-placement", false);
     cluster.node(2).config_mut().set("resp-forward", true);

@@ -1,18 +1,16 @@
 //! Nodes come and go, and groups, and slots with them: real processes, told by the command line.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Cluster, Ctl, Node, NodeConfig, Shape, free_address, http, wait_until};
 
-use crate::support::testbed;
+use crate::support::{ONE, THREE, sunstar, testbed};
 
 const CLIENTS: usize = 6;
 
 #[test]
 fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     cluster.join(4, 2);
     cluster.ctl().await_health();
     let (code, view) = cluster.ctl().json(&["nodes"]);
@@ -22,8 +20,8 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
     assert!(cluster.node(3).terminate().success());
     cluster.node(3).start();
     cluster.ctl().await_health();
-    let (sound, said) = inspect(&config, "map");
-    assert!(sound && said.contains("n4"), "{said}");
+    let map = sunstar(["inspect", "map", config.data_dir.to_str().unwrap()]);
+    assert!(map.status.success() && String::from_utf8_lossy(&map.stdout).contains("n4"), "{map:?}");
 
     // The same name elsewhere, or at the same addresses, while the first is up; and they under another.
     let elsewhere = cluster.config_to_join(5);
@@ -31,17 +29,15 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
     in_its_place.set("join-as", format!("{}/{}", config.peer, config.client));
     let mut mistyped = elsewhere.clone();
     mistyped.set("join-as", format!("{}/{}", elsewhere.peer, free_address()));
-    for (config, causes) in [
+    for (config, [cause, hint]) in [
         (mistyped, ["nothing answers at the client address", "--join-as"]),
         (NodeConfig { id: 4, ..elsewhere }, ["n4 is in the cluster already", "--node-id"]),
         (NodeConfig { id: 4, ..in_its_place.clone() }, ["n4 is in the cluster already", "up"]),
         (in_its_place, ["n4 has one of the addresses", "--node-id"]),
     ] {
         let mut node = Node::new(config);
-        node.start();
-        let (status, said) = (node.await_exit(), node.log_since_start());
-        assert_eq!(status.code(), Some(1), "{said}");
-        assert!(causes.iter().all(|cause| said.contains(cause)), "{causes:?} in {said}");
+        node.assert_start_fails(cause);
+        assert!(node.log_since_start().contains(hint), "{hint}");
     }
 }
 
@@ -55,9 +51,7 @@ fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
         (6, "POST /placement", &by_hand, true),
         (5, "POST /placement", &as_an_older_node, true),
     ] {
-        let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
-        cluster.set("cluster-version-max", version);
-        cluster.start_all();
+        let cluster = testbed().start_with(ONE, &[&format!("--cluster-version-max={version}")]);
         let node = &cluster.all()[0];
         wait_until("all groups have the version", || {
             let status: Value = serde_json::from_str(&node.get("/status").1).unwrap_or_default();
@@ -67,13 +61,8 @@ fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
         });
         let [client, peer] = [free_address(), free_address()].map(|it| it.to_string());
         let body = json!({"operation": "add-node", "node": 2, "client_address": client, "peer_address": peer});
-        let answer = http::request(
-            node.config().admin,
-            route,
-            headers,
-            &body.to_string(),
-            Duration::from_mins(1),
-        );
+        let timeout = std::time::Duration::from_mins(1);
+        let answer = http::request(node.config().admin, route, headers, &body.to_string(), timeout);
         let (code, text) = answer.expect("it runs");
         assert_eq!(code, if is_added { 200 } else { 409 }, "{text}");
         assert_eq!(text.contains("too old to join") && text.contains("or a later one"), !is_added);
@@ -82,7 +71,7 @@ fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
 
 #[test]
 fn groups_slots_and_nodes_come_and_go_under_load() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| {
         progress.await_more("at first", 10);
@@ -133,15 +122,12 @@ fn a_node_that_was_removed_while_it_stood_still_learns_of_it() {
     cluster.ctl().done(&["join", "--groups", "1", "--wait"]);
     // So it does once it starts again: it is not started.
     cluster.node(0).kill();
-    cluster.node(0).start();
-    assert_eq!(cluster.node(0).await_exit().code(), Some(1));
-    let said = cluster.node(0).log();
-    assert!(said.contains("n1 was removed from the cluster, says the shard map"), "{said}");
+    cluster.node(0).assert_start_fails("n1 was removed from the cluster, says the shard map");
 }
 
 #[test]
 fn what_cannot_be_is_refused_with_the_reason() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     for (words, reason) in [
         (&["leave", "g99"][..], "unknown-group"),
         (&["leave", "g1,g2,g3"], "refused"),
@@ -192,16 +178,6 @@ fn assert_refused(cluster: &Cluster, words: &[&str], reason: &str) {
     for part in ["message", "remedy"] {
         assert!(refusal[part].as_str().is_some_and(|text| !text.is_empty()), "{refusal}");
     }
-}
-
-fn inspect(config: &NodeConfig, what: &str) -> (bool, String) {
-    let output = testbed()
-        .command()
-        .args(["inspect", what])
-        .arg(&config.data_dir)
-        .output()
-        .expect("the program runs");
-    (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 fn names(list: &Value, key: &str) -> Vec<u64> {

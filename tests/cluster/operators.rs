@@ -10,17 +10,8 @@ use serde_json::{Value, json};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Node, NodeConfig, Shape, http, wait_for, wait_until};
 
-use crate::support::testbed;
-
-/// A cluster that serves Redis clients, and where.
-fn serving(nodes: usize, arguments: &[&str]) -> (Cluster, Vec<SocketAddr>) {
-    let mut cluster = testbed().prepare(Shape { nodes, smp: 1 });
-    let resp = cluster.serve_resp();
-    cluster.set("auto-placement", false);
-    cluster.pass(arguments);
-    cluster.start_all();
-    (cluster, resp)
-}
+use crate::resp::start_with;
+use crate::support::{ONE, THREE, testbed};
 
 fn health(cluster: &Cluster) -> (bool, String) {
     let output = cluster.ctl().command(&["health"]).output().expect("the program runs");
@@ -43,7 +34,7 @@ pub(crate) fn check_and_reset(address: SocketAddr, request: &[u8], waits: bool) 
 
 #[test]
 fn a_load_balancer_drops_a_node_while_it_has_no_majority() {
-    let (mut cluster, resp) = serving(3, &["--resp-forward"]);
+    let (mut cluster, resp) = start_with(THREE, &["--resp-forward"]);
     // The node closes its connections once during the outage, which may meet a check.
     let check = || {
         let replies = Connection::connect(resp[0]).ask_all(&["PING", "INFO"]).ok()?;
@@ -124,7 +115,7 @@ fn a_dead_zone_is_one_cause_and_only_a_warning_once_it_is_drained() {
 
 #[test]
 fn checks_that_end_in_a_reset_log_no_warning() {
-    let (cluster, resp) = serving(1, &[]);
+    let (cluster, resp) = start_with(ONE, &[]);
     let node = &cluster.all()[0];
     let NodeConfig { client, peer, admin, .. } = *node.config();
     for waits in [false, true] {
@@ -146,7 +137,7 @@ pub(crate) fn await_quiet_end(mut cluster: Cluster) {
 
 #[test]
 fn a_node_without_a_redis_address_has_a_stand_in_and_is_warned_of() {
-    let (mut cluster, resp) = serving(2, &["--groups=3"]);
+    let (mut cluster, resp) = start_with(Shape { nodes: 2, smp: 1 }, &["--groups=3"]);
     let config = NodeConfig { resp: None, ..cluster.config_to_join(3) };
     cluster.add(config).start();
     wait_until("n3 leads", || cluster.all()[2].status().is_some_and(|it| !it.led().is_empty()));
@@ -168,7 +159,7 @@ fn a_node_without_a_redis_address_has_a_stand_in_and_is_warned_of() {
 
 #[test]
 fn a_removed_id_joins_again_and_its_old_disk_stays_out() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     cluster.join(4, 1);
     cluster.ctl().await_health();
     // It is stopped first, so its disk never learns of the removal.
@@ -189,15 +180,13 @@ fn a_removed_id_joins_again_and_its_old_disk_stays_out() {
     cluster.assert_replicas_agree();
 
     cluster.node(3).kill();
-    old.start();
-    assert_eq!(old.await_exit().code(), Some(1));
-    assert!(old.log_since_start().contains("an earlier n4"), "{}", old.log_since_start());
+    old.assert_start_fails("an earlier n4");
 }
 
 /// Were it to found the first groups once more, it would be their only voter, and serve them empty.
 #[test]
 fn the_only_founder_joins_again_without_founding_anything() {
-    let (mut cluster, resp) = serving(1, &["--resp-forward"]);
+    let (mut cluster, resp) = start_with(ONE, &["--resp-forward"]);
     assert!(Connection::connect(resp[0]).ask("SET k kept").contains("OK"));
     (2..=4).for_each(|id| cluster.join(id, 1));
     cluster.ctl().await_health();
@@ -217,7 +206,7 @@ fn the_only_founder_joins_again_without_founding_anything() {
 
 #[test]
 fn a_first_start_is_one_cause_and_leaves_no_warnings() {
-    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().prepare(THREE);
     cluster.node(0).start();
     let waiting = wait_for("n1 waits", || {
         overview(&cluster.all()[0]).filter(|it| it["verdict"] == "critical")
@@ -246,7 +235,7 @@ fn a_first_start_is_one_cause_and_leaves_no_warnings() {
 
 #[test]
 fn a_change_is_not_sent_to_a_shard_master_that_stands_still() {
-    let cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let cluster = testbed().start(THREE);
     cluster.ctl().await_health();
     let leader = cluster.ctl().done(&["group", "members", "g0"])["leader"].as_u64();
     let (master, others): (Vec<&Node>, Vec<&Node>) =
@@ -257,13 +246,13 @@ fn a_change_is_not_sent_to_a_shard_master_that_stands_still() {
 
 #[test]
 fn a_node_has_recovered_only_when_it_has_applied_its_log() {
-    let (mut cluster, resp) = serving(3, &["--resp-forward"]);
+    let (mut cluster, resp) = start_with(THREE, &["--resp-forward"]);
     assert!(Connection::connect(resp[0]).ask("SET k v").contains("OK"));
     cluster.kill_all();
     let node = cluster.node(0);
     node.start();
     // Alone, it cannot know what is committed.
-    wait_until("it shows its progress", || node.log_since_start().contains("applied 0 of"));
+    node.await_log("applied 0 of");
     assert!(!node.log_since_start().contains("recovered") && !node.is_ready());
     assert!(Connection::connect(resp[0]).ask("PING").contains("LOADING"));
     let waiting = wait_for("n1 waits", || overview(node).filter(|it| it["verdict"] == "critical"));
@@ -271,6 +260,6 @@ fn a_node_has_recovered_only_when_it_has_applied_its_log() {
     cluster.node(1).start();
     let node = cluster.node(0);
     node.await_ready();
-    wait_until("it says so", || node.log_since_start().contains("all cores have recovered"));
+    node.await_log("all cores have recovered");
     assert!(Connection::connect(resp[0]).ask("GET k").contains('v'));
 }

@@ -28,8 +28,7 @@ fn restart_all(cluster: &mut Cluster, progress: &Progress) {
         progress.await_more("before a stop", 50);
         assert!(cluster.node(leaving).terminate().success());
         progress.await_more("with one node less", 50);
-        cluster.node(leaving).start();
-        cluster.await_leaders();
+        cluster.bring_back(leaving);
     }
 }
 
@@ -97,8 +96,7 @@ fn clients_that_know_no_cluster_are_answered_before_a_node_ends() {
 #[test]
 fn native_clients_are_answered_before_a_node_ends() {
     let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
-    let addresses: Vec<SocketAddr> =
-        cluster.all().iter().map(|node| node.config().client).collect();
+    let addresses: Vec<_> = cluster.configs().map(|config| config.client).collect();
     let map = RawConnection::greet(addresses[0], GroupId(1)).0.map();
     let keys: Vec<(GroupId, Vec<u8>)> = (0..CLIENTS)
         .map(|client| {
@@ -140,7 +138,7 @@ fn append_bytes(
             break;
         }
         let place = (group, session, Sequence(number));
-        let reply = connection.as_mut().map(|(it, _)| it.try_append(number, place, key, b"x"));
+        let reply = connection.as_mut().map(|(it, _)| it.append(number, place, key, b"x"));
         match reply {
             Ok(Ok(reply)) if reply.outcome == Outcome::Ok => {
                 count.answered += 1;

@@ -47,8 +47,7 @@ fn messages_reach_all_subscribers_once_and_in_order() {
     wait_until("the shard master has a leader", || cluster.node(0).ctl().json(&["epochs"]).0 == 0);
     assert_eq!(admin.ask("CONFIG SET notify-keyspace-events Ex"), "+OK");
 
-    cluster.node(2).start();
-    cluster.await_leaders();
+    cluster.bring_back(2);
     let mut restarted = Connection::connect(doors[2]);
     wait_until("the setting reaches the restarted node", || {
         restarted.ask("CONFIG GET notify-keyspace-events") == "notify-keyspace-events xE"

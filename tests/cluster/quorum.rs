@@ -5,7 +5,7 @@ use sunstar::client::blocking::Client;
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Cluster, Node, Shape, wait_for, wait_until};
 
-use crate::support::testbed;
+use crate::support::{ONE, testbed};
 
 const FORCE: &str = "--i-understand-that-data-may-be-lost";
 
@@ -23,8 +23,7 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
     assert!(!status.success() && said.contains("in use"), "while it runs: {said}");
     assert!(cluster.node(0).terminate().success());
     for lost in 1..3 {
-        cluster.node(lost).kill();
-        std::fs::remove_dir_all(&cluster.node(lost).config().data_dir).expect("it was there");
+        cluster.node(lost).wipe();
     }
 
     let (status, said) = config.run("recover-quorum", &arguments[..2]);
@@ -47,8 +46,7 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
     let mut client = Client::connect(&targets[..1], Options::default()).expect("it serves");
     client.put(b"key", b"value").expect("a write");
     // And it is no passing fancy.
-    cluster.node(0).kill();
-    cluster.node(0).start();
+    cluster.node(0).restart();
     let mut client = Client::connect(&targets[..1], Options::default()).expect("it serves");
     assert_eq!(client.get(b"key").expect("a read").value.as_deref(), Some(&b"value"[..]));
     two_blank_nodes_come_back(&mut cluster);
@@ -61,7 +59,7 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
 fn two_blank_nodes_come_back(cluster: &mut Cluster) {
     cluster.nodes().iter_mut().skip(1).for_each(Node::start);
     for node in &cluster.all()[1..] {
-        wait_until("it is refused", || node.log_since_start().contains("was known as incarnation"));
+        node.await_log("was known as incarnation");
         let status = wait_for("it runs", || node.status());
         assert!(status.groups().is_empty(), "{status:?}");
     }
@@ -84,7 +82,7 @@ fn two_blank_nodes_come_back(cluster: &mut Cluster) {
 
 #[test]
 fn a_blank_directory_has_nothing_to_recover() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     let mut config = cluster.node(0).config().clone();
     config.data_dir = cluster.directory().join("elsewhere");
     let (status, said) = config.run("recover-quorum", &["--group=1", "--voters=n1", FORCE]);

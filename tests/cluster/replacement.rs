@@ -3,19 +3,17 @@
 use std::process::Output;
 
 use serde_json::{Value, json};
-use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Cluster, Shape, http, wait_until};
+use sunstar_test_appends::assert_appends_survive;
+use sunstar_testbed::{Cluster, Shape, http, wait_for, wait_until};
 
-use crate::support::testbed;
+use crate::support::{THREE, testbed};
 
 const CLIENTS: usize = 6;
 
 /// SIGKILL, and the disk is gone; the process starts again on a new one.
 fn wipe(cluster: &mut Cluster, position: usize) {
-    let node = cluster.node(position);
-    node.kill();
-    std::fs::remove_dir_all(&node.config().data_dir).expect("it was there");
-    node.start();
+    cluster.node(position).wipe();
+    cluster.node(position).start();
 }
 
 /// Nobody can say that all is done for a node that is down: it may be about to call with another disk.
@@ -29,19 +27,15 @@ fn assert_not_done_while_down(cluster: &mut Cluster, position: usize) {
     let late = replace(cluster, 0, &name, &["--timeout=1"]);
     assert!(!late.status.success(), "{late:?}");
     assert_eq!(said(&late)["reason"], "late");
-    cluster.node(position).start();
-    cluster.await_leaders();
+    cluster.bring_back(position);
 }
 
 /// Waits until a node says that it refuses `refused`; returns how it names it.
 fn await_refusal(cluster: &Cluster, by: usize, refused: u64) -> String {
-    let mut incarnation = None;
-    wait_until("the wiped node is refused by name", || {
+    wait_for("the wiped node is refused by name", || {
         let status = cluster.all()[by].status().expect("it runs");
-        incarnation = status.refused.into_iter().find(|one| one.node == refused);
-        incarnation.is_some()
-    });
-    incarnation.expect("waited for").incarnation
+        Some(status.refused.into_iter().find(|one| one.node == refused)?.incarnation)
+    })
 }
 
 /// `sunstar ctl member replace`, asking a node.
@@ -66,51 +60,47 @@ fn assert_replaced(output: &Output) {
 #[test]
 fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
     let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         progress.await_more("at first", 20);
-        let alive = replace(&cluster, 0, "n2", &["--timeout=0"]);
+        let alive = replace(cluster, 0, "n2", &["--timeout=0"]);
         assert_eq!(said(&alive)["reason"], "no-change", "nothing of it is lost");
 
         let mut last = String::new();
         for round in 0..2 {
-            wipe(&mut cluster, 1);
-            let refused = await_refusal(&cluster, 0, 2);
+            wipe(cluster, 1);
+            let refused = await_refusal(cluster, 0, 2);
             assert_ne!(last, refused, "another disk");
-            assert_eq!(await_refusal(&cluster, 2, 2), refused, "by everyone, as the same");
+            assert_eq!(await_refusal(cluster, 2, 2), refused, "by everyone, as the same");
             let why = "sunstar ctl member replace n2";
             wait_until("the wiped node says why it is alone", || {
                 cluster.all()[1].log().contains(why)
             });
             assert!(cluster.all()[0].log().contains(why), "and so do the others");
             progress.await_more("without it", 10);
-            let unknown = replace(&cluster, 0, "n2", &["--incarnation=00000000000000aa"]);
+            let unknown = replace(cluster, 0, "n2", &["--incarnation=00000000000000aa"]);
             assert_eq!(said(&unknown)["reason"], "invalid", "no such one is there");
             // The first time whoever asked gives up at once; another asks another node.
             if round == 0 {
-                assert!(replace(&cluster, 2, "n2", &["--no-wait"]).status.success());
+                assert!(replace(cluster, 2, "n2", &["--no-wait"]).status.success());
             }
-            assert_replaced(&replace(&cluster, 0, "n2", &[]));
-            assert_replaced(&replace(&cluster, 2, "n2", &[]));
+            assert_replaced(&replace(cluster, 0, "n2", &[]));
+            assert_replaced(&replace(cluster, 2, "n2", &[]));
             cluster.await_leaders();
             progress.await_more("with it", 10);
             // Its vote is needed now.
             cluster.node(0).kill();
             progress.await_more("thanks to it", 20);
-            cluster.node(0).start();
-            cluster.await_leaders();
-            assert_not_done_while_down(&mut cluster, 1);
+            cluster.bring_back(0);
+            assert_not_done_while_down(cluster, 1);
             last = refused;
         }
     });
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 /// The number of groups is by default that of the machine where a cluster begins, and names the cluster.
 #[test]
 fn a_replacement_may_have_another_number_of_cores() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     for (position, smp) in [(2, 2), (0, 3)] {
         cluster.node(position).config_mut().set("smp", smp);
         wipe(&mut cluster, position);
@@ -122,8 +112,7 @@ fn a_replacement_may_have_another_number_of_cores() {
     cluster.assert_replicas_agree();
     // Who insists on another number is told the right one.
     let node = cluster.node(2);
-    node.kill();
-    std::fs::remove_dir_all(&node.config().data_dir).expect("it was there");
+    node.wipe();
     node.config_mut().set("groups", 24);
     node.start();
     assert!(!node.await_exit().success());
@@ -134,32 +123,28 @@ fn a_replacement_may_have_another_number_of_cores() {
 #[test]
 fn a_node_that_was_down_when_another_was_replaced_learns_of_it() {
     let mut cluster = testbed().start(Shape { nodes: 5, smp: 1 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         progress.await_more("at first", 10);
         cluster.node(4).kill();
-        wipe(&mut cluster, 1);
-        await_refusal(&cluster, 0, 2);
-        let late = replace(&cluster, 0, "n2", &["--timeout=2"]);
+        wipe(cluster, 1);
+        await_refusal(cluster, 0, 2);
+        let late = replace(cluster, 0, "n2", &["--timeout=2"]);
         let answer = said(&late);
         assert_eq!(answer["reason"], "late", "groups of n2 and n5 have no majority: {answer}");
         assert_eq!(answer["replacement"]["accepted"], false);
         cluster.node(4).start();
-        assert_replaced(&replace(&cluster, 3, "n2", &[]));
+        assert_replaced(&replace(cluster, 3, "n2", &[]));
         cluster.await_leaders();
         progress.await_more("with all", 10);
     });
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 /// Before version 6 the groups wait for the command, which makes each state last.
 #[test]
 fn a_volume_that_returns_to_groups_which_have_put_it_out_votes_again() {
     for version in [5, sunstar::base::ClusterVersion::NEWEST.0] {
-        let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
-        cluster.set("cluster-version-max", version);
-        cluster.start_all();
+        let mut cluster =
+            testbed().start_with(THREE, &[&format!("--cluster-version-max={version}")]);
         cluster.ctl().await_health();
         wait_until("the cluster's version has a plan", || cluster.ctl().json(&["plan"]).0 == 0);
         let directory = cluster.node(2).config().data_dir.clone();
@@ -184,8 +169,7 @@ fn a_volume_that_returns_to_groups_which_have_put_it_out_votes_again() {
         };
         await_plan(&cluster, "n3 does not vote in g1, where the map names it: it is down");
 
-        cluster.node(2).kill();
-        std::fs::remove_dir_all(&directory).expect("it is there");
+        cluster.node(2).wipe();
         std::fs::rename(&volume, &directory).expect("it is there");
         cluster.node(2).start();
         if version == 5 {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
 
-use crate::support::{STEADY, testbed};
+use crate::support::{ONE, STEADY, THREE, testbed};
 
 /// A cluster whose leaders stay and whose nodes listen for clients of Redis, and where.
 pub(crate) fn start(shape: Shape, forward: bool) -> (Cluster, Vec<SocketAddr>) {
@@ -14,12 +14,27 @@ pub(crate) fn start(shape: Shape, forward: bool) -> (Cluster, Vec<SocketAddr>) {
 
 /// The same with only these arguments.
 pub(crate) fn start_with(shape: Shape, arguments: &[&str]) -> (Cluster, Vec<SocketAddr>) {
-    let mut cluster = testbed().prepare(shape);
-    let doors = cluster.serve_resp();
-    cluster.set("auto-placement", false);
-    cluster.pass(arguments);
-    cluster.start_all();
-    (cluster, doors)
+    testbed().start_resp(shape, &[&["--auto-placement=false"], arguments].concat())
+}
+
+/// Starts a cluster like `start`, and connects to its first node.
+pub(crate) fn start_connected(shape: Shape, forward: bool) -> (Cluster, Connection) {
+    let (cluster, doors) = start(shape, forward);
+    (cluster, Connection::connect(doors[0]))
+}
+
+/// Writes a key of 100 kB for each of `numbers`.
+pub(crate) fn fill(redis: &mut Connection, prefix: &str, numbers: std::ops::Range<usize>) {
+    for number in numbers {
+        assert_eq!(redis.ask(&format!("SETRANGE {prefix}{number} 99999 x")), ":100000");
+    }
+}
+
+/// Returns a numeric field of `INFO`.
+pub(crate) fn info_field(redis: &mut Connection, name: &str) -> u64 {
+    let info = redis.ask("INFO");
+    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.and_then(|it| it.parse().ok()).expect(&info)
 }
 
 /// The value of a key, whatever is told before it.
@@ -39,21 +54,14 @@ fn await_change(redis: &mut Connection, key: &str) {
 
 #[test]
 fn a_single_node_serves_every_slot() {
-    let (_cluster, doors) = start(Shape { nodes: 1, smp: 2 }, false);
-    let mut redis = Connection::connect(doors[0]);
+    let (_cluster, mut redis) = start_connected(Shape { nodes: 1, smp: 2 }, false);
     let keys: Vec<String> = (0..200).map(|number| format!("key-{number}")).collect();
     let sets: Vec<String> = keys.iter().map(|key| format!("SET {key} v-{key}")).collect();
     assert!(redis.ask_all(&sets).expect("replies").iter().all(|reply| reply == "+OK"));
     let gets: Vec<String> = keys.iter().map(|key| format!("GET {key}")).collect();
     let values = redis.ask_all(&gets).expect("replies");
     assert!(keys.iter().zip(&values).all(|(key, value)| *value == format!("v-{key}")));
-    let mixed: Vec<String> = (0..300)
-        .map(|number| match number % 3 {
-            0 => "INCR n".to_owned(),
-            1 => "APPEND a x".to_owned(),
-            _ => "GET n".to_owned(),
-        })
-        .collect();
+    let mixed = ["INCR n", "APPEND a x", "GET n"].repeat(100);
     let replies = redis.ask_all(&mixed).expect("replies");
     for (number, replies) in (1..).zip(replies.chunks(3)) {
         assert_eq!(replies, [format!(":{number}"), format!(":{number}"), number.to_string()]);
@@ -68,8 +76,7 @@ fn a_single_node_serves_every_slot() {
 #[test]
 fn a_client_may_write_its_whole_pipeline_before_it_reads() {
     const COUNT: usize = 12_000;
-    let (_cluster, doors) = start(Shape { nodes: 1, smp: 1 }, false);
-    let mut redis = Connection::connect(doors[0]);
+    let (_cluster, mut redis) = start_connected(ONE, false);
     let (key, value) = ("k".repeat(2_000), "v".repeat(2_000));
     assert_eq!(redis.ask(&format!("SET {key} {value}")), "+OK");
     redis.send_all(vec![["GET", &key]; COUNT]).expect("the node reads on");
@@ -114,7 +121,7 @@ pub(crate) fn ask_any(doors: &[SocketAddr], command: &str) -> String {
 
 #[test]
 fn a_node_names_who_leads_and_the_others_take_over() {
-    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 1 }, false);
+    let (mut cluster, doors) = start(THREE, false);
     wait_until("every node knows where the others are", || {
         doors.iter().all(|door| {
             Connection::connect(*door).ask("CLUSTER NODES").matches("127.0.0.1:").count() == 3
@@ -154,7 +161,7 @@ fn a_node_names_who_leads_and_the_others_take_over() {
 /// Clients stay with the node that they came to: it names nobody else.
 #[test]
 fn each_leader_of_a_group_with_several_takes_commands() {
-    let (cluster, doors) = start(Shape { nodes: 3, smp: 1 }, false);
+    let (cluster, doors) = start(THREE, false);
     cluster.ctl().done(&["join", "--lanes", "3", "--wait"]);
     cluster.ctl().done(&["leave", "g1,g2,g3", "--wait"]);
     wait_until("each node leads a lane", || {
@@ -170,7 +177,7 @@ fn each_leader_of_a_group_with_several_takes_commands() {
 
 #[test]
 fn a_node_that_forwards_serves_every_slot() {
-    let (_cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
+    let (_cluster, doors) = start(THREE, true);
     let mut redis = Connection::connect(doors[1]);
     let commands: Vec<String> = (0..100).map(|number| format!("INCR key-{}", number / 2)).collect();
     let replies = redis.ask_all(&commands).expect("replies");
@@ -183,7 +190,7 @@ fn a_node_that_forwards_serves_every_slot() {
 /// Of two clients that read the same and write what follows from it, one is told that it came too late.
 #[test]
 fn a_transaction_is_carried_out_only_if_nothing_watched_has_changed() {
-    let (_cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
+    let (_cluster, doors) = start(THREE, true);
     let mut clients = [Connection::connect(doors[0]), Connection::connect(doors[1])];
     let mut carried_out = 0;
     for round in 0..40 {
@@ -209,7 +216,7 @@ fn a_transaction_is_carried_out_only_if_nothing_watched_has_changed() {
 /// carried it out.
 #[test]
 fn what_is_sent_again_with_once_happens_once() {
-    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
+    let (mut cluster, doors) = start(THREE, true);
     let session = Connection::connect(doors[0]).ask("SESSION OPEN");
     for sequence in 1..=20 {
         for door in &doors {
@@ -237,23 +244,21 @@ fn a_node_answers_for_the_clients_of_all_its_cores() {
         assert!(list.contains(&format!("id={} ", id.trim_start_matches(':'))), "{id}: {list}");
     }
     assert_eq!(clients[1].ask("CONFIG SET maxclients 50"), "+OK");
-    let one_more =
-        Connection::connect(doors[0]).ask_all(&["PING".to_owned()]).expect("it is told why");
-    assert!(one_more[0].starts_with("-ERR max number of clients"), "{one_more:?}");
+    let one_more = Connection::connect(doors[0]).ask("PING");
+    assert!(one_more.starts_with("-ERR max number of clients"), "{one_more}");
     assert_eq!(clients[2].ask("CLIENT KILL TYPE normal"), ":49");
 }
 
 /// Descriptors run out for clients before they do for the node itself.
 #[test]
 fn clients_too_many_for_the_descriptors_are_told_so() {
-    let (cluster, doors) = start(Shape { nodes: 1, smp: 1 }, false);
+    let (cluster, doors) = start(ONE, false);
     cluster.all()[0].process().limit_descriptors(256);
-    let ping = ["PING".to_owned()];
     let mut clients: Vec<Connection> = Vec::new();
     let mut told = 0;
     while told < 20 {
         let mut client = Connection::connect(doors[0]);
-        match client.ask_all(&ping).expect("an answer").remove(0).as_str() {
+        match client.ask("PING").as_str() {
             "+PONG" => clients.push(client),
             refusal => {
                 assert_eq!(refusal, "-ERR max number of clients reached");

@@ -4,13 +4,13 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use serde_json::Value;
-use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
 use sunstar_testbed::machine::{or_stand_aside, without_io_uring};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use crate::resp::start;
-use crate::support::{connect, testbed};
+use crate::support::{ONE, connect, testbed};
 
 /// The default, which the testbed turns off.
 const ZEROS: &str = "--zero-log-segments=true";
@@ -33,8 +33,7 @@ fn directories_move_between_the_back_ends_under_load() {
     let mut cluster =
         testbed().start_with(Shape { nodes: 3, smp: 2 }, &["--io-backend=epoll", ZEROS]);
     assert!(cluster.all().iter().all(|node| backend_of(node) == "epoll"));
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, 4, |progress| {
+    assert_appends_survive(&mut cluster, 4, |cluster, progress| {
         for backends in [["auto", "auto", "epoll"], ["epoll"; 3]] {
             progress.await_more("before all are killed", 20);
             cluster.kill_all();
@@ -45,8 +44,6 @@ fn directories_move_between_the_back_ends_under_load() {
         }
         progress.await_more("at the end", 20);
     });
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 #[test]
@@ -64,15 +61,13 @@ fn where_io_uring_is_refused_a_node_runs_on_epoll_and_says_so_unless_it_demands_
         connect(&cluster).put(b"key", b"value").unwrap();
     });
     assert_eq!(cluster.node(0).log().matches("running on epoll").count(), 1);
-    let admin = format!("--admin-addr={}", cluster.node(0).config().admin);
-    let shown = testbed().command().args(["ctl", "status", &admin]).output().unwrap();
+    let shown = cluster.ctl().command(&["status"]).output().unwrap();
     assert!(String::from_utf8_lossy(&shown.stdout).contains("n1 runs on epoll"), "{shown:?}");
     assert!(cluster.node(0).terminate().success());
 }
 
 fn backend_of(node: &Node) -> Value {
-    serde_json::from_str::<Value>(&node.get("/status").1).expect("JSON")["cores"][0]["io_backend"]
-        .take()
+    node.json("/status")["cores"][0]["io_backend"].take()
 }
 
 fn is_on_io_uring(node: &Node) -> bool {
@@ -82,7 +77,7 @@ fn is_on_io_uring(node: &Node) -> bool {
 
 #[test]
 fn a_node_leaves_locked_memory_for_the_other_processes_of_its_user() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     if is_on_io_uring(cluster.node(0)) {
         let pinned = cluster.node(0).process().status_field("VmPin").unwrap();
         assert!(pinned.trim_end_matches(" kB").parse::<u64>().unwrap() <= 512, "{pinned}");
@@ -91,13 +86,13 @@ fn a_node_leaves_locked_memory_for_the_other_processes_of_its_user() {
 
 #[test]
 fn a_turn_takes_about_one_system_call() {
-    let (mut cluster, doors) = start(Shape { nodes: 1, smp: 1 }, false);
+    let (mut cluster, doors) = start(ONE, false);
     if !is_on_io_uring(cluster.node(0)) {
         return;
     }
     let mut redis = Connection::connect(doors[0]);
     let mut counts = || {
-        let status: Value = serde_json::from_str(&cluster.node(0).get("/status").1).expect("JSON");
+        let status = cluster.node(0).json("/status");
         ["system_calls", "turns"].map(|field| status["cores"][0][field].as_u64().expect(field))
     };
     let before = counts();

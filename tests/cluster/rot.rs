@@ -4,12 +4,10 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use sunstar::client::Options;
-use sunstar::client::blocking::Client;
-use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Node, NodeConfig, Shape, wait_until};
+use sunstar_test_appends::assert_appends_survive;
+use sunstar_testbed::{Node, NodeConfig, wait_until};
 
-use crate::support::testbed;
+use crate::support::{ONE, THREE, client_of, testbed};
 
 const BLOCK: usize = 4096;
 
@@ -18,9 +16,8 @@ const LATE: &[u8] = b"in the end of the log";
 
 #[test]
 fn a_damaged_log_is_repaired_under_load() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, 8, |progress| {
+    let mut cluster = testbed().start(THREE);
+    assert_appends_survive(&mut cluster, 8, |cluster, progress| {
         progress.await_more("at first", 40);
         let victim = (cluster.busiest_leader() + 1) % 3;
         cluster.node(victim).kill();
@@ -30,18 +27,15 @@ fn a_damaged_log_is_repaired_under_load() {
         assert!(cluster.node(victim).log().contains("the log is damaged"));
         progress.await_more("after that", 20);
         // The damage is still there; what it cost is not.
-        cluster.node(victim).kill();
-        cluster.node(victim).start();
+        cluster.node(victim).restart();
         wait_until("it is certain", || is_certain(cluster.node(victim)));
         progress.await_more("once more", 20);
     });
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
 }
 
 #[test]
 fn a_log_that_has_lost_its_end_elects_nobody_and_is_repaired() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     wait_until("all vote", || cluster.all().iter().all(is_certain));
     cluster.node(1).kill();
     client_of(cluster.node(0)).put(b"late", LATE).expect("two nodes have it");
@@ -65,7 +59,7 @@ fn a_log_that_has_lost_its_end_elects_nobody_and_is_repaired() {
 
 #[test]
 fn a_single_node_that_has_lost_its_logs_end_waits_until_the_loss_is_accepted() {
-    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(ONE);
     let node = cluster.node(0);
     client_of(node).put(b"early", b"kept").expect("a write");
     client_of(node).put(b"late", LATE).expect("a write");
@@ -87,10 +81,6 @@ fn a_single_node_that_has_lost_its_logs_end_waits_until_the_loss_is_accepted() {
     let mut client = client_of(node);
     assert_eq!(client.get(b"early").expect("a read").value.as_deref(), Some(&b"kept"[..]));
     assert!(client.get(b"late").expect("a read").value.is_none());
-}
-
-fn client_of(node: &Node) -> Client {
-    Client::connect(&[node.config().client.to_string()], Options::default()).expect("it serves")
 }
 
 /// The offset and the number of the first batch that holds [`LATE`].

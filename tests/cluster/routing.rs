@@ -57,7 +57,8 @@ fn a_command_through_the_wrong_core_is_executed_once() {
         let session = connection.open_session(1, group).session;
         for request in 2..5 {
             // The same sequence again and again: a client that lost the replies.
-            let reply = connection.append(request, group, session, Sequence(1), &key, b"once");
+            let reply =
+                connection.append(request, (group, session, Sequence(1)), &key, b"once").unwrap();
             assert_eq!((reply.outcome, reply.status), (Outcome::Ok, Some(Status::Ok)));
             assert_eq!((reply.request, reply.number), (request, 4));
         }

@@ -1,21 +1,13 @@
 //! What the cluster stores for Redis clients, and what their tools fetch, on nodes of several cores.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::wait::TIMEOUT;
 use sunstar_testbed::{Shape, http, wait_until};
 
-use crate::resp::start;
-use crate::support::testbed;
-
-fn field(redis: &mut Connection, name: &str) -> u64 {
-    let info = redis.ask("INFO");
-    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    value.and_then(|it| it.parse().ok()).expect(&info)
-}
+use crate::exporting::{begin_sync, read_file};
+use crate::resp::{info_field, start};
+use crate::support::{ONE, THREE, path_in, sunstar};
 
 #[test]
 fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
@@ -32,20 +24,19 @@ fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
         }
         let mut all: Vec<_> = doors.iter().map(|&door| Connection::connect(door)).collect();
         wait_until("every node's data is just below the limit", || {
-            let mut data = all.iter_mut().map(|it| field(it, "used_memory_dataset"));
+            let mut data = all.iter_mut().map(|it| info_field(it, "used_memory_dataset"));
             data.all(|it| (LIMIT * 3 / 4..=LIMIT).contains(&it))
         });
-        assert!(all.iter_mut().map(|it| field(it, "evicted_keys")).sum::<u64>() > 1_900);
+        assert!(all.iter_mut().map(|it| info_field(it, "evicted_keys")).sum::<u64>() > 1_900);
         cluster.assert_replicas_agree();
         cluster.kill_all();
         cluster.start_all();
-        cluster.await_leaders();
     }
 }
 
 #[test]
 fn a_first_password_holds_although_settings_were_stored_before() {
-    let (mut cluster, doors) = start(Shape { nodes: 1, smp: 1 }, true);
+    let (mut cluster, doors) = start(ONE, true);
     assert_eq!(Connection::connect(doors[0]).ask("CONFIG SET maxmemory-samples 7"), "+OK");
     cluster.kill_all();
     let file = cluster.directory().join("password");
@@ -61,7 +52,7 @@ fn a_first_password_holds_although_settings_were_stored_before() {
 
 #[test]
 fn the_admin_port_stores_only_what_config_set_would() {
-    let (cluster, doors) = start(Shape { nodes: 1, smp: 1 }, true);
+    let (cluster, doors) = start(ONE, true);
     let configure = |settings: &str| {
         let body = format!(r#"{{"operation":"configure","settings":{{{settings}}}}}"#);
         http::post(cluster.all()[0].config().admin, "/users", &body).unwrap()
@@ -127,25 +118,15 @@ fn a_sentinel_names_a_node_that_serves_whichever_dies() {
 
 #[test]
 fn sync_sends_the_keys_of_all_groups_as_a_file_to_those_who_may_read_them() {
-    let (cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
+    let (cluster, doors) = start(THREE, true);
     let mut redis = Connection::connect(doors[0]);
     let replies = redis.ask_all(&["MSET a 1 b 2", "RPUSH c x y"]).unwrap();
     assert_eq!(replies, ["+OK", ":2"]);
 
-    let mut socket = BufReader::new(TcpStream::connect(doors[1]).unwrap());
-    socket.get_mut().set_read_timeout(Some(TIMEOUT)).unwrap();
-    socket.get_mut().write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n").unwrap();
-    let mut lines = (&mut socket).lines().map(Result::unwrap).filter(|line| !line.is_empty());
-    assert_eq!(lines.next().unwrap(), "+OK");
-    let mut file = vec![0; lines.next().unwrap().strip_prefix('$').unwrap().parse().unwrap()];
-    socket.read_exact(&mut file).unwrap();
-
-    let path = cluster.directory().join("dump.rdb");
-    fs::write(&path, file).unwrap();
+    let path = path_in(&cluster, "dump.rdb");
+    fs::write(&path, read_file(begin_sync(doors[1]))).unwrap();
     assert_eq!(redis.ask("FLUSHALL"), "+OK");
-    let mut import = testbed().command();
-    import.arg("import").arg(path).args(["--target", &cluster.targets()[0]]);
-    assert!(import.output().unwrap().status.success());
+    assert!(sunstar(["import", &path, "--target", &cluster.targets()[0]]).status.success());
     assert_eq!(redis.ask_all(&["MGET a b", "LRANGE c 0 -1"]).unwrap(), ["1 2", "x y"]);
 
     assert_eq!(redis.ask("ACL SETUSER some on nopass ~a* +@all"), "+OK");

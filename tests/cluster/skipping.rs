@@ -9,7 +9,7 @@ use sunstar::client::{Command, Multi, MultiAnswer, Place};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Node, Shape, wait_for, wait_until};
 
-use crate::support::{connect, testbed};
+use crate::support::{ONE, connect, testbed};
 
 const FLAG: &str = "skip-commands";
 
@@ -41,10 +41,8 @@ mod planted {
     fn start_faulty(smp: usize) -> Cluster {
         let mut cluster = testbed().prepare(Shape { nodes: 3, smp });
         cluster.set("groups", 1);
-        for node in cluster.nodes() {
-            node.config_mut().environment.insert("SUNSTAR_MISTAKE".into(), "HeldPopWaits".into());
-            node.config_mut().environment.insert("RUST_BACKTRACE".into(), "0".into());
-        }
+        cluster.set_env("SUNSTAR_MISTAKE", "HeldPopWaits");
+        cluster.set_env("RUST_BACKTRACE", 0);
         cluster.start_all();
         cluster
     }
@@ -70,8 +68,7 @@ mod planted {
 
         // All, and then a new replica, start without the setting and with the bug.
         restart_without_skipping(cluster);
-        cluster.node(2).kill();
-        std::fs::remove_dir_all(&cluster.node(2).config().data_dir).expect("it was there");
+        cluster.node(2).wipe();
         cluster.node(2).start();
         cluster.all()[0].ctl().done(&["member", "replace", "n3"]);
         assert_all_found(&targets, &ledgers);
@@ -130,7 +127,7 @@ mod planted {
 
 #[test]
 fn a_committed_transaction_outlasts_the_skipping_of_its_run() {
-    let mut cluster = start_one();
+    let (mut cluster, _) = testbed().start_resp(ONE, &[]);
     let (mut client, committed) = (connect(&cluster), transaction(1, 3_600_000));
     let held = hold(&mut client, &committed, "b");
     let Some(Answer::Receipt(receipt)) = Answer::read(&held) else { panic!("{held:?}") };
@@ -167,7 +164,7 @@ fn a_committed_transaction_outlasts_the_skipping_of_its_run() {
 
 #[test]
 fn an_atomic_batch_is_skipped_whole_and_the_id_of_another_log_skips_nothing() {
-    let mut cluster = start_one();
+    let (mut cluster, _) = testbed().start_resp(ONE, &[]);
     let mut client = connect(&cluster);
     let batch = Multi::default().put(b"{k}1", b"v").put(b"{k}2", b"v");
     let Ok(MultiAnswer::Done(answers)) = client.multi(&batch) else { panic!("not done") };
@@ -181,13 +178,6 @@ fn an_atomic_batch_is_skipped_whole_and_the_id_of_another_log_skips_nothing() {
     cluster.node(0).await_ready();
     let mut redis = Connection::connect(cluster.node(0).config().resp.expect("it has a port"));
     assert_eq!(redis.ask("MGET {k}1 {k}2 {k}3 {k}4"), "nil nil nil v");
-}
-
-fn start_one() -> Cluster {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
-    cluster.serve_resp();
-    cluster.start_all();
-    cluster
 }
 
 /// Steps 4 and 5 of the manual.

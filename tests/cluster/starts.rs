@@ -1,12 +1,9 @@
 //! Starts on a machine that has other things to do, and where too little is allowed.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-
 use sunstar_testbed::machine::or_stand_aside;
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::{Progress, Shape, wait_until, work_during};
 
-use crate::support::testbed;
+use crate::support::{ONE, testbed};
 
 /// Threads that never rest.
 const BUSY: usize = 4;
@@ -20,16 +17,12 @@ fn starts() -> usize {
 #[test]
 fn a_node_starts_and_stops_beside_busy_threads() {
     let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 4 });
-    let over = AtomicBool::new(false);
-    thread::scope(|scope| {
-        for _ in 0..BUSY {
-            scope.spawn(|| {
-                while !over.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
+    let spin = |_, progress: &Progress| {
+        while !progress.is_stopped() {
+            std::hint::spin_loop();
         }
-        let _over = Sets(&over);
+    };
+    work_during(BUSY, spin, |_| {
         for start in 1..=starts() {
             let node = cluster.node(0);
             node.start();
@@ -47,18 +40,9 @@ fn a_node_starts_and_stops_beside_busy_threads() {
     });
 }
 
-/// Ends the busy threads, also when the test fails.
-struct Sets<'a>(&'a AtomicBool);
-
-impl Drop for Sets<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Starts a node with a limit of the shell's; what it said if it ended, or nothing if it serves.
 fn start_with_limit(limit: &str) -> Option<String> {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().prepare(ONE);
     let node = cluster.node(0);
     let config = node.config_mut().set("memory", "256MiB");
     config.wrapper =

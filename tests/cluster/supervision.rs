@@ -1,6 +1,5 @@
 //! A cluster that looks after itself: zones, repair, balance and scheduled backups, with real nodes.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -9,8 +8,8 @@ use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Ctl, Node, Shape, wait_for, wait_until};
 
-use crate::resp::{start, start_with};
-use crate::support::testbed;
+use crate::resp::{start, start_connected, start_with};
+use crate::support::{ONE, THREE, testbed};
 
 /// A node for each letter, which names its zone.
 fn in_zones(zones: &str, arguments: &[&str]) -> (Cluster, Connection) {
@@ -60,10 +59,8 @@ fn await_spread(cluster: &Cluster) {
 }
 
 fn state_bytes(cluster: &Cluster, position: usize) -> u64 {
-    let node = &cluster.all()[position];
-    wait_until("the node answers", || node.status().is_some());
-    let status: Value = serde_json::from_str(&node.get("/status").1).unwrap_or_default();
-    items(&status["cores"]).filter_map(|core| core["state_bytes"].as_u64()).sum()
+    let status = wait_for("the node answers", || cluster.all()[position].status());
+    status.cores.iter().map(|core| core.state_bytes).sum()
 }
 
 fn await_even(cluster: &Cluster, positions: &[usize]) {
@@ -92,7 +89,7 @@ fn a_dead_node_is_replaced_in_its_zone_and_filled_when_it_returns_with_an_empty_
         await_spread(&cluster);
         progress.await_more("after the repair", 10);
 
-        fs::remove_dir_all(&cluster.node(5).config().data_dir).expect("it was there");
+        cluster.node(5).wipe();
         cluster.node(5).start();
         await_even(&cluster, &[4, 5]);
         progress.await_more("after the return", 10);
@@ -110,7 +107,7 @@ fn the_time_of_a_dead_node_begins_with_its_death_also_for_a_new_shard_master() {
     let (mut cluster, _) = start_with(Shape { nodes: 4, smp: 1 }, &["--replace-after=100s"]);
     let uptime_s = |cluster: &Cluster| {
         let node = cluster.all().iter().find(|node| node.is_started()).unwrap();
-        serde_json::from_str::<Value>(&node.get("/status").1).unwrap()["uptime_s"].as_u64().unwrap()
+        node.json("/status")["uptime_s"].as_u64().unwrap()
     };
     wait_until("the nodes have run for a while", || uptime_s(&cluster) > 15);
     let leader = cluster.ctl().done(&["groups"])["meta"]["preferred_leader"].as_u64().unwrap();
@@ -141,12 +138,10 @@ fn a_node_that_joins_a_zone_gets_its_share_of_the_bytes() {
 
 #[test]
 fn a_wiped_node_is_let_in_unless_it_is_away() {
-    let (mut cluster, doors) =
-        start_with(Shape { nodes: 3, smp: 1 }, &["--resp-forward", "--replace-after=2s"]);
+    let (mut cluster, doors) = start_with(THREE, &["--resp-forward", "--replace-after=2s"]);
     fill(&mut Connection::connect(doors[0]), 500);
     cluster.ctl().done(&["away", "n3"]);
-    cluster.node(2).kill();
-    fs::remove_dir_all(&cluster.node(2).config().data_dir).expect("it was there");
+    cluster.node(2).wipe();
     cluster.node(2).start();
     await_answer(&cluster, &["plan"], "it is left out", |it| {
         it["waits"].to_string().contains("is not let in yet: it is marked as away")
@@ -180,36 +175,29 @@ fn the_number_of_replicas_and_the_leaders_zone_change_online_and_last() {
     cluster.start_all();
     let plan =
         await_answer(&cluster, &["plan"], "all have reported", |it| it["waits"] == json!([]));
-    assert_eq!(
-        (&plan["policy"]["replicas"], &plan["policy"]["leader_zone"]),
-        (&json!(3), &json!("c"))
-    );
+    assert_eq!(plan["policy"]["replicas"], 3);
+    assert_eq!(plan["policy"]["leader_zone"], "c");
 }
 
 #[test]
 fn only_a_new_cluster_replaces_nodes_without_being_told() {
     for (version, seconds) in [(4, 0), (5, 300)] {
-        let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
-        cluster.set("cluster-version-max", version);
-        cluster.start_all();
+        let mut cluster = testbed().start_with(ONE, &[&format!("--cluster-version-max={version}")]);
         cluster.ctl().await_health();
         cluster.kill_all();
         cluster.set("cluster-version-max", 5);
         cluster.start_all();
         let plan =
             await_answer(&cluster, &["plan"], "it has a plan", |it| it["waits"] == json!([]));
-        assert_eq!(
-            (&plan["policy"]["replace_after_s"], &plan["epoch"]),
-            (&json!(seconds), &json!(1))
-        );
+        assert_eq!(plan["policy"]["replace_after_s"], seconds);
+        assert_eq!(plan["epoch"], 1);
         assert_eq!(plan["policy"]["balances"], seconds > 0);
     }
 }
 
 #[test]
 fn the_hottest_and_the_largest_key_show_to_those_who_may_read_keys() {
-    let (cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
-    let mut redis = Connection::connect(doors[0]);
+    let (cluster, mut redis) = start_connected(Shape { nodes: 3, smp: 2 }, true);
     fill(&mut redis, 2_000);
     assert_eq!(redis.ask("SETRANGE large 99999 x"), ":100000");
     let usage = wait_for("all are found", || {
@@ -227,16 +215,9 @@ fn the_hottest_and_the_largest_key_show_to_those_who_may_read_keys() {
     assert!(!cluster.all()[1].get("/overview").1.contains("large"));
 }
 
-fn files(directory: &Path) -> BTreeMap<String, u64> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let size = |it: &fs::DirEntry| it.metadata().map_or(0, |it| it.len());
-    entries.map(|it| (it.path().display().to_string(), size(&it))).collect()
-}
-
 #[test]
 fn a_schedule_keeps_compressed_backups_with_users_and_says_when_it_fails() {
-    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
-    let mut redis = Connection::connect(doors[0]);
+    let (mut cluster, mut redis) = start_connected(THREE, true);
     fill(&mut redis, 2_000);
     let changes = ["ACL SETUSER app on >secret ~key:* +get", "CONFIG SET maxmemory-samples 9"];
     assert_eq!(redis.ask_all(&changes).unwrap(), ["+OK"; 2]);
@@ -260,10 +241,11 @@ fn a_schedule_keeps_compressed_backups_with_users_and_says_when_it_fails() {
     let before = newest(&cluster.ctl().done(&["backups"]));
     await_answer(&cluster, &["backups"], "another node goes on", |it| newest(it) > before);
     let last = newest(&cluster.ctl().done(&["backups", "unschedule"])).unwrap();
-    assert!(files(Path::new(&last)).values().sum::<u64>() < 2_000 * 500 / 4);
+    let files = fs::read_dir(&last).into_iter().flatten().flat_map(|file| file?.metadata());
+    assert!(files.map(|it| it.len()).sum::<u64>() < 2_000 * 500 / 4);
     assert!(cluster.all()[1].get("/metrics").1.contains("\nsunstar_backup_age_seconds "));
 
-    let (target, doors) = start(Shape { nodes: 1, smp: 1 }, true);
+    let (target, doors) = start(ONE, true);
     let restored = target.ctl().done(&["restore", &last]);
     assert_eq!([&restored["keys"], &restored["users"], &restored["settings"]], [2_000, 1, 1]);
     let commands = ["CONFIG GET maxmemory-samples", "AUTH app secret", "GET key:none", "GET other"];

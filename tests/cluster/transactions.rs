@@ -10,9 +10,9 @@ use sunstar::client::{
 use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Shape, wait_until};
+use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
 
-use crate::support::{STEADY, connect, testbed};
+use crate::support::{ONE, STEADY, connect, testbed};
 
 /// Keys of three groups.
 const ACCOUNTS: [&[u8]; 3] = [b"a", b"b", b"c"];
@@ -286,18 +286,15 @@ fn nodes_without_a_redis_port_release_what_a_dead_client_held() {
 
 #[test]
 fn a_restricted_user_writes_in_one_slot_and_holds_none() {
-    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().prepare(ONE);
     let resp = cluster.serve_resp();
     launch(&mut cluster);
     let mut admin = Connection::try_connect(resp[0]).unwrap();
     let access = Access::default().with_user("app", "secret");
-    let mut client = None;
-    wait_until("the user is let in", || {
+    let mut client = wait_for("the user is let in", || {
         admin.call(&["ACL", "SETUSER", "app", "on", ">secret", "~a", "~b", "+@all"]).unwrap();
-        client = Client::connect_with(&cluster.targets(), Options::default(), &access).ok();
-        client.is_some()
+        Client::connect_with(&cluster.targets(), Options::default(), &access).ok()
     });
-    let mut client = client.unwrap();
     let mut copy = |from: &[u8], to: Option<&[u8]>| {
         let committed = client.transaction(|tx| {
             tx.get(from)?;

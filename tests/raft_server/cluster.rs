@@ -122,14 +122,6 @@ impl Cluster {
         &self.running[&node].process
     }
 
-    pub(crate) fn pause(&self, node: u64) {
-        self.process(node).pause();
-    }
-
-    pub(crate) fn resume(&self, node: u64) {
-        self.process(node).signal(Signal::CONT);
-    }
-
     pub(crate) fn wipe(&self, node: u64) {
         assert!(!self.running.contains_key(&node), "{node} runs");
         std::fs::remove_dir_all(self.data(node)).expect("the node has made it");

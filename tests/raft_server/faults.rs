@@ -3,6 +3,7 @@
 //! Clients work on all running members throughout. Each step waits for successes, never for a time.
 
 use sunstar_history::{Operation, Record, check};
+use sunstar_testbed::Signal;
 
 use crate::clients::Clients;
 use crate::cluster::Cluster;
@@ -78,11 +79,11 @@ fn kill_all(clients: &mut Clients, members: &[u64]) {
 fn pause(clients: &mut Clients, members: &[u64], node: u64) {
     println!("pausing {node}");
     clients.rest(node);
-    clients.cluster.pause(node);
+    clients.cluster.process(node).pause();
     clients.work(&others(members, node), SUCCESSES);
     // The node finds this read when it wakes, perhaps still believing that it leads.
     clients.begin(node, Operation::Get);
-    clients.cluster.resume(node);
+    clients.cluster.process(node).signal(Signal::CONT);
     recover(clients, members);
 }
 

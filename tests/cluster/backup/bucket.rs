@@ -10,6 +10,14 @@ use std::thread;
 
 use crate::support::testbed;
 
+/// The environment that an S3 client needs besides the endpoint.
+pub(super) const VARIABLES: [(&str, &str); 4] = [
+    ("AWS_ACCESS_KEY_ID", "test"),
+    ("AWS_SECRET_ACCESS_KEY", "test"),
+    ("AWS_REGION", "us-east-1"),
+    ("AWS_ALLOW_HTTP", "true"),
+];
+
 pub(super) struct Bucket {
     address: SocketAddr,
     statuses: Sender<Option<u16>>,
@@ -45,12 +53,7 @@ impl Bucket {
     /// The server's program, with this bucket as its only way to S3.
     pub(super) fn command(&self) -> Command {
         let mut command = testbed().command();
-        command.env_clear().env("AWS_ENDPOINT", format!("http://{}", self.address)).envs([
-            ("AWS_ACCESS_KEY_ID", "test"),
-            ("AWS_SECRET_ACCESS_KEY", "test"),
-            ("AWS_REGION", "us-east-1"),
-            ("AWS_ALLOW_HTTP", "true"),
-        ]);
+        command.env_clear().env("AWS_ENDPOINT", format!("http://{}", self.address)).envs(VARIABLES);
         command
     }
 }

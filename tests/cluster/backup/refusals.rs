@@ -7,16 +7,14 @@ use std::net::TcpStream;
 use sunstar::client::blocking::Client;
 use sunstar::client::{ClientError, Rejection, Reply};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Ctl, Process, Proxy, Shape, free_address, proxy, wait_until};
+use sunstar_testbed::{Cluster, Ctl, Process, Proxy, free_address, proxy, wait_for, wait_until};
 
 use super::{Bucket, assert_refused, call};
-use crate::resp;
-use crate::support::{connect, testbed};
-
-const ONE: Shape = Shape { nodes: 1, smp: 1 };
+use crate::resp::{fill, info_field, start_connected};
+use crate::support::{ONE, connect, path_in, testbed};
 
 fn back_up(cluster: &Cluster, name: &str) -> String {
-    let location = cluster.directory().join(name).display().to_string();
+    let location = path_in(cluster, name);
     cluster.ctl().done(&["backup", &location]);
     location
 }
@@ -44,12 +42,8 @@ fn no_command_reaches_a_cluster_that_it_does_not_name() {
             "different clusters",
         ),
     ] {
-        let said = testbed()
-            .command()
-            .current_dir(other.directory())
-            .args(line.split(' '))
-            .output()
-            .unwrap();
+        let mut command = testbed().command();
+        let said = command.current_dir(other.directory()).args(line.split(' ')).output().unwrap();
         assert!(!said.status.success() && format!("{said:?}").contains(cause), "{line}: {said:?}");
     }
     assert!(connect(&other).get(b"key").unwrap().value.is_some());
@@ -132,13 +126,8 @@ fn a_full_cluster_is_replaced_only_by_a_backup_that_fits() {
 
 #[test]
 fn a_restore_that_maxmemory_would_thin_out_changes_nothing() {
-    let [(source, mut old), (target, mut new)] = [(); 2].map(|()| {
-        let (cluster, doors) = resp::start(ONE, true);
-        (cluster, Connection::connect(doors[0]))
-    });
-    for key in 0..40 {
-        assert_eq!(old.ask(&format!("SETRANGE {key} 99999 x")), ":100000");
-    }
+    let [(source, mut old), (target, mut new)] = [(); 2].map(|()| start_connected(ONE, true));
+    fill(&mut old, "", 0..40);
     // No key has a lifetime, so the backup keeps its keys and has a limit that they exceed.
     assert_eq!(old.ask("CONFIG SET maxmemory 2mb maxmemory-policy volatile-lru"), "+OK");
     let restore = ["restore", &back_up(&source, "backup"), "--replace"];
@@ -156,29 +145,16 @@ fn a_restore_that_maxmemory_would_thin_out_changes_nothing() {
 
 /// A limit that the keys exceed by about a twentieth.
 fn just_below_data(redis: &mut Connection) -> u64 {
-    let mut bytes = 0;
-    wait_until("the keys are counted", || {
-        let info = redis.ask("INFO memory");
-        let (_, rest) = info.split_once("used_memory_dataset:").expect("a field");
-        bytes = rest
-            .split(|it: char| !it.is_ascii_digit())
-            .next()
-            .and_then(|it| it.parse().ok())
-            .expect("a number");
-        bytes >= 40 * 100_000_u64
+    let bytes = wait_for("the keys are counted", || {
+        Some(info_field(redis, "used_memory_dataset")).filter(|&bytes| bytes >= 40 * 100_000)
     });
     bytes - bytes / 20
 }
 
 #[test]
 fn a_full_cache_is_restored_with_its_settings() {
-    let [(source, mut old), (target, mut new)] = [(); 2].map(|()| {
-        let (cluster, doors) = resp::start(ONE, true);
-        (cluster, Connection::connect(doors[0]))
-    });
-    for key in 0..40 {
-        assert_eq!(old.ask(&format!("SETRANGE {key} 99999 x")), ":100000");
-    }
+    let [(source, mut old), (target, mut new)] = [(); 2].map(|()| start_connected(ONE, true));
+    fill(&mut old, "", 0..40);
     // No key has a lifetime, so none is evicted.
     let limit = just_below_data(&mut old);
     assert_eq!(
@@ -192,12 +168,9 @@ fn a_full_cache_is_restored_with_its_settings() {
 
 #[test]
 fn a_full_cache_is_restored_under_its_limit_if_the_policy_can_evict_the_excess() {
-    let (cluster, doors) = resp::start(ONE, true);
-    let mut redis = Connection::connect(doors[0]);
+    let (cluster, mut redis) = start_connected(ONE, true);
     // One slot of many pieces.
-    for key in 0..40 {
-        assert_eq!(redis.ask(&format!("SETRANGE {{a}}{key} 99999 x")), ":100000");
-    }
+    fill(&mut redis, "{a}", 0..40);
     let (limit, lasting) = (just_below_data(&mut redis), back_up(&cluster, "lasting"));
     for key in 0..40 {
         assert_eq!(redis.ask(&format!("EXPIRE {{a}}{key} 100000")), ":1");
@@ -241,8 +214,7 @@ fn hide_maxmemory(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
 
 #[test]
 fn a_restore_fails_for_keys_that_were_evicted_but_not_for_those_that_have_expired() {
-    let (cluster, doors) = resp::start(ONE, true);
-    let mut redis = Connection::connect(doors[0]);
+    let (cluster, mut redis) = start_connected(ONE, true);
     // Far more than is ever in flight, so that eviction cannot lag behind all of it. Zeros would not be sent.
     let value = "v".repeat(100_000);
     for key in 0..300 {

@@ -5,12 +5,10 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use serde_json::Value;
-use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
+use sunstar_testbed::{Cluster, wait_for, wait_until};
 
 use super::assert_refused;
-use crate::support::{connect, testbed};
-
-const ONE: Shape = Shape { nodes: 1, smp: 1 };
+use crate::support::{ONE, connect, path_in, sunstar, testbed};
 
 /// The backups that are listed as complete, oldest first.
 fn complete(cluster: &Cluster) -> Vec<String> {
@@ -29,9 +27,8 @@ fn await_trouble(cluster: &Cluster, text: &str) {
 }
 
 fn inspect(words: &[&str]) -> Value {
-    let output =
-        testbed().command().args(["inspect", "backup", "--output=json"]).args(words).output();
-    serde_json::from_slice(&output.expect("it runs").stdout).expect("JSON")
+    let output = sunstar([&["inspect", "backup", "--output=json"], words].concat());
+    serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
 #[test]
@@ -74,8 +71,7 @@ fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
 #[test]
 fn the_newest_sound_backup_of_a_schedule_is_found_without_its_cluster() {
     let mut source = testbed().start_with(ONE, &["--backup-rate=1GiB"]);
-    let place = source.directory().join("backups");
-    let root = place.to_str().unwrap();
+    let root = &path_in(&source, "backups");
     connect(&source).put(b"key", b"value").unwrap();
     wait_until("the cluster has a list", || source.ctl().json(&["backups"]).0 == 0);
     for count in 1..=3 {
@@ -109,18 +105,10 @@ fn the_newest_sound_backup_of_a_schedule_is_found_without_its_cluster() {
 
 /// Starts a node whose S3 is at `endpoint`, and sets a schedule to it.
 fn start_with_bucket(cluster: &mut Cluster, endpoint: &str) {
-    let variables = [
-        ("AWS_ENDPOINT", endpoint),
-        ("AWS_ACCESS_KEY_ID", "test"),
-        ("AWS_SECRET_ACCESS_KEY", "test"),
-        ("AWS_REGION", "us-east-1"),
-        ("AWS_ALLOW_HTTP", "true"),
-    ];
-    cluster
-        .node(0)
-        .config_mut()
-        .environment
-        .extend(variables.map(|(name, value)| (name.into(), value.into())));
+    cluster.set_env("AWS_ENDPOINT", endpoint);
+    for (name, value) in super::bucket::VARIABLES {
+        cluster.set_env(name, value);
+    }
     cluster.start_all();
     schedule(cluster, "s3://backups/night", "--every=1s");
 }
@@ -148,12 +136,8 @@ fn the_process_for_backups_has_no_settings_and_ends_with_its_node() {
     let line = format!("sunstar\0backup-worker\0{}\0", cluster.node(0).process().pid());
     let is_child =
         |path: &Path| fs::read_to_string(path.join("cmdline")).is_ok_and(|it| it == line);
-    let child = fs::read_dir("/proc")
-        .unwrap()
-        .flatten()
-        .map(|it| it.path())
-        .find(|it| is_child(it))
-        .unwrap();
+    let processes = fs::read_dir("/proc").unwrap().flatten();
+    let child = processes.map(|it| it.path()).find(|it| is_child(it)).unwrap();
     let variables = fs::read(child.join("environ")).unwrap();
     assert!(!variables.split(|&it| it == 0).any(|it| it.starts_with(b"SUNSTAR_")));
     cluster.kill_all();
@@ -163,8 +147,7 @@ fn the_process_for_backups_has_no_settings_and_ends_with_its_node() {
 #[test]
 fn no_backup_is_taken_of_an_unfinished_restore() {
     let cluster = testbed().start(ONE);
-    let [root, by_hand] =
-        ["root", "by-hand"].map(|it| cluster.directory().join(it).display().to_string());
+    let [root, by_hand] = ["root", "by-hand"].map(|it| path_in(&cluster, it));
     connect(&cluster).put(b"sunstar:restoring", b"00000000000000b1").unwrap();
     schedule(&cluster, &root, "--every=1s");
     assert_refused(&cluster, &["backup", &by_hand], "only a part of a restore");
@@ -178,7 +161,7 @@ fn no_backup_is_taken_of_an_unfinished_restore() {
 #[test]
 fn a_restore_does_not_guess_between_two_clusters_in_one_location() {
     let [production, staging] = [(); 2].map(|()| testbed().start(ONE));
-    let root = production.directory().join("backups").display().to_string();
+    let root = path_in(&production, "backups");
     let runs = [&production, &staging].map(|cluster| {
         schedule(cluster, &root, "--every=1000d");
         await_complete(cluster, 1).remove(0)

@@ -9,9 +9,9 @@ use sunstar::client::collections::{
     Entry, EntryId, Geo, Hash, HyperLogLog, List, Position, Request, RequestError, Set, SortedSet,
     Stream,
 };
-use sunstar_testbed::{Cluster, Shape, wait_until};
+use sunstar_testbed::{Cluster, wait_until};
 
-use crate::support::{connect, testbed};
+use crate::support::{ONE, connect, testbed};
 
 const MOMENT: Duration = Duration::from_millis(20);
 
@@ -33,7 +33,7 @@ impl Caller {
 
 #[test]
 fn every_typed_command_decodes_its_reply() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let mut it = Caller::of(&cluster);
     for part in [hashes, lists, sets, sorted_sets, streams, places_and_estimates] {
         part(&mut it);
@@ -48,7 +48,7 @@ fn every_typed_command_decodes_its_reply() {
 /// Each side waits for the other's push, so in every exchange one of them is likely to be woken.
 #[test]
 fn waiting_clients_pass_an_element_back_and_forth() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let mut one = Caller::of(&cluster);
     let (there, back, patience) = (List(b"{t}there"), List(b"{t}back"), Duration::from_mins(1));
     std::thread::scope(|scope| {
@@ -68,7 +68,7 @@ fn waiting_clients_pass_an_element_back_and_forth() {
 #[cfg(feature = "tokio")]
 #[test]
 fn a_tokio_task_waits_while_its_client_pushes() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     drop(Caller::of(&cluster));
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client =

@@ -17,9 +17,8 @@ use sunstar::client::{
 use sunstar_testbed::{Cluster, Shape, wait_until};
 use tokio::runtime::Runtime;
 
-use crate::support::testbed;
+use crate::support::{ONE, THREE, testbed};
 
-const ONE_NODE: Shape = Shape { nodes: 1, smp: 1 };
 const CLOSED: ClientError = ClientError::Rejected(Rejection::Closed);
 
 /// The driver runs on the runtime's workers, so the test's own thread may block.
@@ -31,7 +30,7 @@ fn connect(cluster: &Cluster, options: Options) -> (Runtime, Client) {
 
 #[test]
 fn the_example_runs() {
-    let cluster = testbed().start(ONE_NODE);
+    let cluster = testbed().start(ONE);
     let (runtime, client) = connect(&cluster, Options::default());
     runtime.block_on(example::run(&cluster.targets())).unwrap();
     assert_eq!(block_on(client.get(b"{alice}euros")).unwrap().value.unwrap(), b"95");
@@ -75,7 +74,7 @@ fn every_operation_works_from_a_spawned_task() {
 
 #[test]
 fn increments_of_many_tasks_count_once_while_a_leader_is_killed() {
-    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(THREE);
     let options = Options::default().with_operation_timeout(Duration::from_secs(90));
     let (runtime, client) = connect(&cluster, options);
     let stop = Arc::new(AtomicBool::new(false));
@@ -110,7 +109,7 @@ fn increments_of_many_tasks_count_once_while_a_leader_is_killed() {
 
 #[test]
 fn a_cancelled_call_executes_once_and_the_last_handle_ends_the_driver() {
-    let mut cluster = testbed().start(ONE_NODE);
+    let mut cluster = testbed().start(ONE);
     let (runtime, client) = connect(&cluster, Options::default());
     cluster.node(0).pause();
     drop(client.increment(b"n", 1_000));
@@ -129,7 +128,7 @@ fn a_cancelled_call_executes_once_and_the_last_handle_ends_the_driver() {
 
 #[test]
 fn callers_get_an_outcome_when_the_runtime_shuts_down() {
-    let mut cluster = testbed().start(ONE_NODE);
+    let mut cluster = testbed().start(ONE);
     let (runtime, client) = connect(&cluster, Options::default());
     block_on(client.put(b"k", b"1")).unwrap();
     cluster.node(0).pause();
@@ -145,7 +144,7 @@ fn callers_get_an_outcome_when_the_runtime_shuts_down() {
 
 #[test]
 fn closing_does_not_wait_for_a_silent_node() {
-    let mut cluster = testbed().start(ONE_NODE);
+    let mut cluster = testbed().start(ONE);
     let (_runtime, client) = connect(&cluster, Options::default());
     block_on(client.put(b"k", b"1")).unwrap();
     cluster.node(0).pause();

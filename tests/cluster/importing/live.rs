@@ -1,14 +1,15 @@
 //! Live imports from a mock of a Redis Cluster with two primaries.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
 use serde_json::Value;
-use sunstar_testbed::{Cluster, Shape};
+use sunstar_testbed::Cluster;
+use sunstar_testbed::resp::Reply;
 
-use super::{FIXTURE, import_from, snapshot};
-use crate::support::{connect, testbed};
+use super::{FIXTURE, bulk, import_from, snapshot};
+use crate::support::{ONE, connect, testbed};
 
 /// Keys of the first and of the second primary's slots.
 const KEYS: [&str; 2] = ["bar", "foo"];
@@ -16,21 +17,15 @@ const KEYS: [&str; 2] = ["bar", "foo"];
 /// A command, and what is answered to it.
 type Answer = (&'static str, Vec<u8>);
 
-fn bulk(text: &str) -> Vec<u8> {
-    format!("${}\r\n{text}\r\n", text.len()).into_bytes()
-}
-
 fn full_sync(snapshot: &[u8]) -> Answer {
     ("PSYNC", [format!("+FULLRESYNC a 0\r\n${}\r\n", snapshot.len()).as_bytes(), snapshot].concat())
 }
 
 /// Gives the first of `answers` that fits each command, and else `OK`.
 fn serve(mut stream: &TcpStream, answers: &[Answer]) -> io::Result<()> {
-    let mut lines = BufReader::new(stream).lines();
-    while let Some(count) = lines.next() {
-        let count: usize = count?[1..].parse().expect("an array");
-        let words: Vec<_> =
-            lines.by_ref().take(2 * count).skip(1).step_by(2).collect::<Result<_, _>>()?;
+    let mut input = BufReader::new(stream);
+    while let Ok(command) = Reply::read(&mut input, &mut Vec::new()) {
+        let words: Vec<_> = command.elements().iter().map(Reply::to_string).collect();
         if words.get(1).is_none_or(|it| it != "ACK") {
             let answer = answers.iter().find(|(command, _)| *command == words[0]);
             stream.write_all(answer.map_or(b"+OK\r\n", |(_, bytes)| bytes))?;
@@ -50,8 +45,8 @@ fn start_source(odd: &Answer) -> String {
     let info = "cluster_enabled:1\r\nrole:master\r\nmaster_replid:a\r\nmaster_repl_offset:0\r\n\
                 # Keyspace\r\ndb0:keys=1\r\n";
     for ((listener, key), odd) in listeners.into_iter().zip(KEYS).zip([None, Some(odd.clone())]) {
-        let usual =
-            [("INFO", bulk(info)), ("CLUSTER", bulk(&nodes)), full_sync(&snapshot(b"", key))];
+        let [info, nodes] = [info, &nodes].map(|text| bulk(text).into_bytes());
+        let usual = [("INFO", info), ("CLUSTER", nodes), full_sync(&snapshot(b"", key))];
         let answers: Vec<_> = odd.into_iter().chain(usual).collect();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -69,7 +64,7 @@ fn import(cluster: &Cluster, odd: &Answer, flags: &[&str]) -> Value {
 
 #[test]
 fn a_refused_import_succeeds_with_the_flags_that_it_advises() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let url = start_source(&full_sync(&snapshot(b"\xfe\x10", "foo")));
     // First for a key of database 16, then for the keys that the target has.
     for given in [&["--once"][..], &["--once", "--skip-unsupported", "--skipped-file=list"]] {
@@ -86,7 +81,7 @@ fn a_refused_import_succeeds_with_the_flags_that_it_advises() {
 
 #[test]
 fn the_target_is_flushed_only_when_every_primary_is_accepted() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let mut client = connect(&cluster);
     let keys = ["{bar}old", "{foo}old", "bar", "foo"];
     for key in &keys[..2] {

@@ -3,16 +3,15 @@
 use std::fs;
 
 use sunstar::client::Reply;
-use sunstar_testbed::Shape;
 
 use super::{LIBRARY, commands, import, import_from, snapshot};
-use crate::support::{connect, testbed};
+use crate::support::{ONE, connect, testbed};
 
 const BASE: &[u8] = b"\xfa\x08aof-base\xc0\x01";
 
 #[test]
 fn a_log_is_imported_whole_by_any_of_its_names() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let mut client = connect(&cluster);
     fs::create_dir_all(cluster.directory().join("redis/appendonlydir")).unwrap();
     let write = |name: &str, bytes: &[u8]| {
@@ -48,12 +47,10 @@ fn a_log_is_imported_whole_by_any_of_its_names() {
 
 #[test]
 fn a_log_may_have_any_name_that_redis_allows() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
-    for (number, (name, listed)) in
-        [("d\u{e9} \"a\"", r#""d\xc3\xa9 \"a\".1.incr.aof""#), ("temp-a", "temp-a.1.incr.aof")]
-            .into_iter()
-            .enumerate()
-    {
+    let cluster = testbed().start(ONE);
+    let names =
+        [("d\u{e9} \"a\"", r#""d\xc3\xa9 \"a\".1.incr.aof""#), ("temp-a", "temp-a.1.incr.aof")];
+    for (number, (name, listed)) in names.into_iter().enumerate() {
         let directory = cluster.directory().join(format!("log{number}"));
         fs::create_dir(&directory).unwrap();
         // With the manifest that Redis is about to rename, and what macOS adds to archives.
@@ -69,7 +66,7 @@ fn a_log_may_have_any_name_that_redis_allows() {
 
 #[test]
 fn a_log_with_something_missing_leaves_the_target_alone() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(ONE);
     let mut client = connect(&cluster);
     client.put(b"earlier", b"1").unwrap();
     fs::create_dir(cluster.directory().join("log")).unwrap();

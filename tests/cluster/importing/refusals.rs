@@ -1,10 +1,9 @@
 //! A target that cannot take the source's keys is not flushed.
 
 use sunstar::rdb::{Collection, Type, Writer};
-use sunstar_testbed::Shape;
 
 use super::{import, start_for_redis};
-use crate::support::{connect, testbed};
+use crate::support::{ONE, connect, testbed};
 
 /// Two strings, a short list and one that takes several calls.
 fn file() -> Vec<u8> {
@@ -24,7 +23,7 @@ fn file() -> Vec<u8> {
 fn what_the_cluster_version_lacks_is_found_before_the_flush() {
     for (version, keys, value) in [(2, 1, b"old"), (4, 4, b"new")] {
         let flag = format!("--cluster-version-max={version}");
-        let cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &[&flag]);
+        let cluster = testbed().start_with(ONE, &[&flag]);
         let mut client = connect(&cluster);
         client.put(b"string", b"old").unwrap();
         let report = import(&cluster, &file(), &["--flush"]);
@@ -42,7 +41,7 @@ fn expiring_fields_are_refused_by_version_4_before_the_flush() {
     let file = file.finish().expect("room");
     for (version, is_refused) in [(4, true), (5, false)] {
         let flag = format!("--cluster-version-max={version}");
-        let cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &[&flag]);
+        let cluster = testbed().start_with(ONE, &[&flag]);
         let mut client = connect(&cluster);
         client.put(b"string", b"old").unwrap();
         let report = import(&cluster, &file, &["--flush"]);

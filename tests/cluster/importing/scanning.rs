@@ -1,11 +1,8 @@
 //! Imports by `SCAN` and keyspace events. The source is another Sunstar, which has no `PSYNC`.
 
-use std::fs;
+use sunstar_testbed::{Signal, wait_until};
 
-use sunstar_testbed::{Process, Signal, wait_until};
-
-use super::{LIBRARY, import_from, start_for_redis};
-use crate::support::testbed;
+use super::{LIBRARY, follow, import_from, start_for_redis};
 
 #[test]
 fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
@@ -21,16 +18,8 @@ fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
         "CONFIG|SET|notify-keyspace-events|EA; SELECT|2; SET|flushed|1; SELECT|0; MSET|a|1|b|1|c|1",
     );
     target.ask("SET earlier 1");
-    let (address, log) =
-        (source_cluster.all()[0].config().resp.unwrap(), cluster.directory().join("import.log"));
-    let mut command = testbed().command();
-    command.args(["import", &format!("redis://{address}"), "--flush", "--target"]);
-    let mut import = Process::spawn_logged(command.arg(&cluster.targets()[0]), &log).unwrap();
-    let said = || fs::read_to_string(&log).unwrap();
-    wait_until("it catches up", || {
-        assert_eq!(import.exit_status(), None, "{}", said());
-        said().contains("caught up")
-    });
+    let address = source_cluster.all()[0].config().resp.unwrap();
+    let (mut import, said) = follow(&cluster, address, "--flush");
     assert_eq!(target.ask_all(&["DBSIZE", "GET a"]).unwrap(), [":3", "1"]);
 
     write(&format!("INCR|a; DEL|b; RPUSH|list|x|y; FUNCTION|LOAD|{LIBRARY}"));

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{self, Sender};
-use std::{fs, thread};
+use std::thread;
 
 use sunstar_testbed::resp::Reply;
-use sunstar_testbed::{Process, wait_until};
 
-use super::start_for_redis;
-use crate::support::testbed;
+use super::{array, bulk, follow, start_for_redis};
 
 /// Work for the thread that owns the mock.
 type Task = Box<dyn FnOnce(&mut Redis) + Send>;
@@ -66,15 +64,7 @@ fn switch_after(is_old: bool, values: &str, change: fn(&mut Redis)) -> String {
     let keys = ["a", "b"].map(|key| (key.to_owned(), "old")).into();
     let (address, tasks) = Redis { keys, is_old, ..Redis::default() }.start();
     let (cluster, mut target) = start_for_redis();
-    let (mut command, log) = (testbed().command(), cluster.directory().join("import.log"));
-    command.args(["import", &format!("redis://{address}"), "--scan", "--target"]);
-    let mut import =
-        Process::spawn_logged(command.arg(&cluster.targets()[0]), &log).expect("it runs");
-    let said = || fs::read_to_string(&log).expect("it was created");
-    wait_until("it catches up", || {
-        assert_eq!(import.exit_status(), None, "{}", said());
-        said().contains("caught up")
-    });
+    let (mut import, said) = follow(&cluster, address, "--scan");
     let switch = move |redis: &mut Redis| {
         change(redis);
         redis.count("config|set");
@@ -109,14 +99,8 @@ impl Redis {
             ["CONFIG", ..] => {
                 self.count("config|get");
                 let replicas = if self.is_fenced { "999" } else { "0" };
-                array(&[
-                    "notify-keyspace-events",
-                    "AE",
-                    "min-replicas-max-lag",
-                    "10",
-                    "min-replicas-to-write",
-                    replicas,
-                ])
+                let fixed = ["notify-keyspace-events", "AE", "min-replicas-max-lag", "10"];
+                array(&[&fixed[..], &["min-replicas-to-write", replicas]].concat())
             }
             ["PSUBSCRIBE", _] => {
                 self.subscriber = stream.try_clone().ok();
@@ -160,12 +144,4 @@ fn read_commands(stream: &TcpStream, tasks: &Sender<Task>) {
         let stream = stream.try_clone().expect("a descriptor");
         _ = tasks.send(Box::new(move |redis| redis.answer(&command.to_string(), &stream)));
     }
-}
-
-fn bulk(text: &str) -> String {
-    format!("${}\r\n{text}\r\n", text.len())
-}
-
-fn array(words: &[impl AsRef<str>]) -> String {
-    words.iter().fold(format!("*{}\r\n", words.len()), |all, word| all + &bulk(word.as_ref()))
 }

@@ -4,11 +4,10 @@ use std::fs;
 
 use sunstar::client::ClientTls;
 use sunstar_test_authority::{Authority, chain};
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::wait_until;
 
 use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
-
-const ONE: Shape = Shape { nodes: 1, smp: 1 };
+use crate::support::ONE;
 
 fn write(site: &Site, file: &str, names: &str) {
     fs::write(site.file(file), chain(names)).unwrap();

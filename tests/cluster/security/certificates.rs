@@ -8,6 +8,7 @@ use sunstar_test_authority::{Authority, form};
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
+use crate::support::ONE;
 
 /// Puts a form in the place of the site's certificate and authority.
 fn install(site: &Site, name: &str) {
@@ -100,14 +101,14 @@ fn nodes_change_the_form_of_their_certificates_only_together() {
 
 #[test]
 fn a_first_node_does_not_reload_to_a_certificate_that_those_who_joined_would_refuse() {
-    let site = Site::start_with(Shape { nodes: 1, smp: 1 }, TLS, |it| install(it, "usual"));
+    let site = Site::start_with(ONE, TLS, |it| install(it, "usual"));
     install(&site, "common-name-overruled");
     assert!(matches!(site.try_ctl("reload", ""), (false, said) if said.contains("127.0.0.1")));
 }
 
 #[test]
 fn a_reload_says_what_it_did_not_change() {
-    let site = Site::start(Shape { nodes: 1, smp: 1 }, LOCKED);
+    let site = Site::start(ONE, LOCKED);
     site.ctl("user set", "app on");
     assert!(!site.ctl("reload", "").contains("not changed"));
     fs::write(site.file("other"), "second-secret").unwrap();
@@ -134,13 +135,12 @@ fn a_reload_says_what_it_did_not_change() {
 #[test]
 fn the_log_says_that_a_changed_password_file_changes_no_password() {
     const IGNORED: &str = "the configured password is ignored";
-    let mut site = Site::start(Shape { nodes: 1, smp: 1 }, LOCKED);
+    let mut site = Site::start(ONE, LOCKED);
     site.ctl("user set", "app on");
     fs::write(site.file("password"), "second-secret").unwrap();
     let node = site.cluster.node(0);
     wait_until("the running node warns", || node.log().contains("the password file has changed"));
     assert!(!node.log().contains(IGNORED));
-    node.kill();
-    node.start();
+    node.restart();
     wait_until("the restarted node warns", || node.log().contains(IGNORED));
 }

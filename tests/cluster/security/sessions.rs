@@ -10,9 +10,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore, SupportedCipherSuite, Tls12CipherSuite, version};
 use sunstar::client::{Access, ClientTls};
 use sunstar::tls::provider;
-use sunstar_testbed::Shape;
 
 use super::site::{Site, TLS};
+use crate::support::ONE;
 
 /// A record of content that no key has made.
 const FORGED: [u8; 37] = {
@@ -58,7 +58,7 @@ fn send_damaged(address: SocketAddr, tls: &ClientTls, request: &[u8]) {
 
 #[test]
 fn a_damaged_record_ends_its_connection_on_every_port() {
-    let site = Site::start(Shape { nodes: 1, smp: 1 }, TLS);
+    let site = Site::start(ONE, TLS);
     let (config, own) = (site.cluster.all()[0].config(), site.file("node.pem"));
     let tls = ClientTls::from_files(&site.authority.file, Some((&own, &own))).unwrap();
     let post =
@@ -77,7 +77,7 @@ fn a_damaged_record_ends_its_connection_on_every_port() {
 
 #[test]
 fn clients_whose_records_run_out_reconnect_and_repeat_nothing() {
-    let site = Site::start(Shape { nodes: 1, smp: 1 }, TLS);
+    let site = Site::start(ONE, TLS);
     let mut access = Access::default();
     access.tls = Some(short_lived(&site, 8));
     let mut client = site.client(&access).unwrap();

@@ -12,7 +12,7 @@ use sunstar::tls::Stream;
 use sunstar_test_authority::Authority;
 use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use crate::support::testbed;
+use crate::support::{sunstar, testbed};
 
 pub(super) const PASSWORD: &str = "first-secret";
 /// In settings and command lines, `$` stands for the site's directory.
@@ -43,8 +43,7 @@ impl Site {
         site.configure(settings);
         prepare(&site);
         site.cluster.set("config", site.file("node.toml").display());
-        site.cluster.set("resp-forward", true);
-        site.cluster.set("auto-placement", false);
+        site.cluster.pass(&["--resp-forward", "--auto-placement=false"]);
         site.cluster.nodes().iter_mut().for_each(Node::start);
         site.await_ready();
         site
@@ -72,8 +71,7 @@ impl Site {
 
     /// Runs `sunstar ctl COMMAND OPTIONS REST` as the default user: whether it succeeds, and what it prints.
     pub(super) fn try_ctl(&self, command: &str, rest: &str) -> (bool, String) {
-        let addresses: Vec<_> =
-            self.cluster.all().iter().map(|node| node.config().admin.to_string()).collect();
+        let addresses: Vec<_> = self.cluster.configs().map(|it| it.admin.to_string()).collect();
         let tls = if self.uses_tls { "--cacert $/ca.pem" } else { "" };
         self.run(&format!(
             "ctl {command} --admin-addr {} --password-file $/password {tls} {rest}",
@@ -82,15 +80,9 @@ impl Site {
     }
 
     pub(super) fn run(&self, line: &str) -> (bool, String) {
-        let output = testbed()
-            .command()
-            .args(line.split_whitespace().map(|it| self.expand(it)))
-            .output()
-            .unwrap();
-        (
-            output.status.success(),
-            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
-        )
+        let output = sunstar(line.split_whitespace().map(|it| self.expand(it)));
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.success(), printed)
     }
 
     pub(super) fn ctl(&self, command: &str, rest: &str) -> String {
@@ -121,11 +113,8 @@ impl Site {
         let request = format!(
             "{route} HTTP/1.0\r\nAuthorization: Basic {login}\r\nContent-Length: {length}\r\n\r\n{body}"
         );
-        String::from_utf8_lossy(&exchange(address, self.tls(), request.as_bytes()))
-            .split(' ')
-            .nth(1)?
-            .parse()
-            .ok()
+        let response = exchange(address, self.tls(), request.as_bytes());
+        String::from_utf8_lossy(&response).split(' ').nth(1)?.parse().ok()
     }
 
     /// The replies of a node to Redis commands that `;` separates, on a new connection.

@@ -14,37 +14,33 @@ use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
 use crate::operators::{await_quiet_end, check_and_reset};
+use crate::support::ONE;
 
 /// Does `change` while native and Redis clients work as `app`, and demands that none of them sees an error.
 fn under_load(site: &Site, change: impl FnOnce()) {
     let resp = site.resp.iter().map(ToString::to_string).collect();
     thread::scope(|scope| {
-        let loads = [(Protocol::Native, site.cluster.targets()), (Protocol::Resp, resp)].map(
-            |(protocol, targets)| {
-                let options = LoadOptions {
-                    protocol,
-                    targets,
-                    access: site.access("app", "pw"),
-                    workload: Workload::Mixed,
-                    keys: 100,
-                    rate: Some(300),
-                    duration: Micros::from_secs(600),
-                    ..LoadOptions::default()
-                };
-                let (progress, seconds) = std::sync::mpsc::channel();
-                (
-                    scope.spawn(move || {
-                        load::run_while(&options, &mut |_| progress.send(()).is_ok()).unwrap()
-                    }),
-                    seconds,
-                )
-            },
-        );
+        let start = |protocol, targets| {
+            let options = LoadOptions {
+                protocol,
+                targets,
+                access: site.access("app", "pw"),
+                workload: Workload::Mixed,
+                keys: 100,
+                rate: Some(300),
+                duration: Micros::from_secs(600),
+                ..LoadOptions::default()
+            };
+            let (progress, seconds) = std::sync::mpsc::channel();
+            let run = move || load::run_while(&options, &mut |_| progress.send(()).is_ok());
+            (scope.spawn(run), seconds)
+        };
+        let loads = [start(Protocol::Native, site.cluster.targets()), start(Protocol::Resp, resp)];
         for (_, seconds) in &loads {
             seconds.recv().unwrap();
         }
         change();
-        for report in loads.map(|(load, _)| load).map(|load| load.join().unwrap()) {
+        for report in loads.map(|(load, _)| load).map(|load| load.join().unwrap().unwrap()) {
             assert!(report.is_clean() && report.ops > 0, "{report}");
         }
     });
@@ -81,8 +77,7 @@ fn passwords_tls_and_certificates_change_under_load() {
         fs::write(&site.authority.file, new).unwrap();
         reload(&site, TLS);
     });
-    site.cluster.node(0).kill();
-    site.cluster.node(0).start();
+    site.cluster.node(0).restart();
     site.await_ready();
     site.uses_tls = false;
     assert!(site.redis(0, "PING").starts_with("-DENIED this port requires TLS"));
@@ -94,7 +89,7 @@ fn passwords_tls_and_certificates_change_under_load() {
 
 #[test]
 fn probes_need_no_tls_and_checks_log_no_warning() {
-    let mut site = Site::start(Shape { nodes: 1, smp: 1 }, TLS);
+    let mut site = Site::start(ONE, TLS);
     let config = site.cluster.all()[0].config().clone();
     for port in [config.client, config.peer, config.admin, site.resp[0]] {
         check_and_reset(port, b"", false);
@@ -110,7 +105,7 @@ fn probes_need_no_tls_and_checks_log_no_warning() {
 
 #[test]
 fn a_backup_takes_its_rights_and_is_restored_over_tls() {
-    let site = Site::start(Shape { nodes: 1, smp: 1 }, &format!("{LOCKED}{TLS}"));
+    let site = Site::start(ONE, &format!("{LOCKED}{TLS}"));
     site.ctl("user set", &format!("keeper on >{PASSWORD} +@admin +get %R~sunstar:*"));
     assert_eq!(site.redis(0, &format!("AUTH {PASSWORD};SET k v")), "+OK +OK");
     let (is_done, said) = site.try_ctl("backup", "--user keeper $/backup");
@@ -193,13 +188,8 @@ fn large_values_pass_and_client_certificates_can_be_required() {
         let connect = async |access| {
             Client::connect_with(&site.cluster.targets(), Options::default(), &access).await
         };
-        assert!(
-            connect(site.access("default", "wrong"))
-                .await
-                .unwrap_err()
-                .to_string()
-                .contains("WRONGPASS")
-        );
+        let error = connect(site.access("default", "wrong")).await.unwrap_err();
+        assert!(error.to_string().contains("WRONGPASS"));
         assert!(
             connect(access.clone()).await.unwrap().get(b"k").await.unwrap().value.unwrap() == value
         );
@@ -217,8 +207,7 @@ fn large_values_pass_and_client_certificates_can_be_required() {
 
 #[test]
 fn damaged_and_unfinished_handshakes_keep_nobody_out() {
-    let site =
-        Site::start(Shape { nodes: 1, smp: 1 }, &format!("{TLS}[security]\nhandshakes_max = 4"));
+    let site = Site::start(ONE, &format!("{TLS}[security]\nhandshakes_max = 4"));
     let node = &site.cluster.all()[0];
     let ports = [site.resp[0], node.config().client, node.config().peer, node.config().admin];
     let (mut hello, mut random) = (Vec::new(), fastrand::Rng::with_seed(1));

@@ -12,9 +12,7 @@ use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, exchange};
 use crate::manual::{assert_same, quoted, read, rows};
-use crate::support::RawConnection;
-
-const ONE: Shape = Shape { nodes: 1, smp: 1 };
+use crate::support::{ONE, RawConnection, THREE};
 
 #[test]
 fn a_change_is_in_force_everywhere_when_it_returns_and_after_restarts() {
@@ -61,8 +59,7 @@ fn a_lost_password_is_replaced_through_one_stopped_node() {
 
 #[test]
 fn logs_and_epochs_name_who_changed_what_and_no_password() {
-    let site =
-        Site::start(Shape { nodes: 3, smp: 1 }, &format!("{LOCKED}[logging]\nlevel = 'trace'"));
+    let site = Site::start(THREE, &format!("{LOCKED}[logging]\nlevel = 'trace'"));
     site.ctl("user set", &format!("ann on +@admin >{PASSWORD}"));
     site.redis(
         0,
@@ -129,7 +126,7 @@ fn a_restricted_user_cannot_enter_anothers_session() {
     let (mut raw, _) = RawConnection::greet(site.cluster.all()[0].config().client, GroupId(1));
     let mut append_in = |session: Option<_>| {
         let session = session.unwrap_or_else(|| raw.open_session(1, GroupId(1)).session);
-        (session, raw.append(2, GroupId(1), session, Sequence(1), b"k", b"x").outcome)
+        (session, raw.append(2, (GroupId(1), session, Sequence(1)), b"k", b"x").unwrap().outcome)
     };
     let (foreign, _) = append_in(None);
     site.ctl("user set", "default -flushall");

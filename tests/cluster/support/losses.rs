@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use sunstar::base::AlignedBuf;
 use sunstar::base::limits::CLIENT_FRAME_BODY_MAX;
-use sunstar::wire::frame::{Frame, FrameKind, Scan, scan};
+use sunstar::wire::frame::{FrameKind, Scan, scan};
 use sunstar_testbed::proxy::{self, Proxy};
 
 /// Which replies are lost, and how many were.
@@ -20,15 +20,6 @@ pub(crate) struct Losses {
     /// Every so-manieth reply is.
     every: u64,
     replies: AtomicU64,
-}
-
-/// What becomes of a frame.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    Passes,
-    Dropped,
-    /// The connection is closed instead.
-    Cut,
 }
 
 impl Losses {
@@ -44,6 +35,12 @@ impl Losses {
         self.replies.load(Ordering::Relaxed) / self.every
     }
 
+    /// Counts a reply. If the reply is to be lost, returns the number of that loss.
+    fn count_reply(&self) -> Option<u64> {
+        let number = self.replies.fetch_add(1, Ordering::Relaxed) + 1;
+        number.is_multiple_of(self.every).then_some(number / self.every)
+    }
+
     /// Begins to pass on what is said to and by the node that listens at `node`, but for the losses.
     pub(crate) fn proxy(self: &Arc<Self>, node: SocketAddr) -> Proxy {
         let losses = Arc::clone(self);
@@ -51,20 +48,6 @@ impl Losses {
             let losses = Arc::clone(&losses);
             (proxy::copy, move |node: &_, client: &_| pass_replies(node, client, &losses))
         })
-    }
-
-    fn of(&self, frame: &Frame<'_>) -> Fate {
-        if frame.kind != FrameKind::Reply {
-            return Fate::Passes;
-        }
-        let number = self.replies.fetch_add(1, Ordering::Relaxed) + 1;
-        if !number.is_multiple_of(self.every) {
-            Fate::Passes
-        } else if (number / self.every).is_multiple_of(Self::CUT_EVERY) {
-            Fate::Cut
-        } else {
-            Fate::Dropped
-        }
     }
 }
 
@@ -83,10 +66,9 @@ fn pass_replies(mut node: &TcpStream, mut client: &TcpStream, losses: &Losses) -
             let scanned = scan(&received.as_slice()[taken..], CLIENT_FRAME_BODY_MAX);
             let Scan::Frame(frame) = scanned.expect("the server sends frames") else { break };
             taken += frame.bytes.len();
-            match losses.of(&frame) {
-                Fate::Passes => passed.extend_from_slice(frame.bytes),
-                Fate::Dropped => {}
-                Fate::Cut => is_cut = true,
+            match (frame.kind == FrameKind::Reply).then(|| losses.count_reply()).flatten() {
+                None => passed.extend_from_slice(frame.bytes),
+                Some(loss) => is_cut = loss.is_multiple_of(Losses::CUT_EVERY),
             }
         }
         client.write_all(&passed)?;

@@ -122,28 +122,15 @@ impl RawConnection {
     pub(crate) fn open_session(&mut self, request: u64, group: GroupId) -> RawReply {
         let mut bytes = Vec::new();
         encode_open_session(request, group, &mut bytes);
-        self.ask(&bytes)
+        self.send(&bytes).expect("a server that reads");
+        self.receive_reply()
     }
 
     /// Appends to a key in a session.
-    pub(crate) fn append(
-        &mut self,
-        request: u64,
-        group: GroupId,
-        session: SessionId,
-        sequence: Sequence,
-        key: &[u8],
-        value: &[u8],
-    ) -> RawReply {
-        let place = (group, session, sequence);
-        self.try_append(request, place, key, value).expect("a server that replies")
-    }
-
-    /// The same of a server that may end.
     ///
     /// # Errors
     /// If it closes the connection instead of replying.
-    pub(crate) fn try_append(
+    pub(crate) fn append(
         &mut self,
         request: u64,
         (group, session, sequence): (GroupId, SessionId, Sequence),
@@ -185,11 +172,6 @@ impl RawConnection {
         let mut bytes = Vec::new();
         builder.encode_read(request, group, &mut bytes);
         self.send(&bytes)
-    }
-
-    fn ask(&mut self, request: &[u8]) -> RawReply {
-        self.send(request).expect("a server that reads");
-        self.receive_reply()
     }
 
     /// Waits for the next reply.

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_client::blocking::Client;
 use sunstar_client::{Command, Options};
-use sunstar_testbed::{Progress, work_during};
+use sunstar_testbed::{Cluster, Progress, work_during};
 
 /// What one client knows of its appends.
 #[derive(Debug, Default)]
@@ -53,6 +53,20 @@ pub fn append_during(
 ) -> Vec<Ledger> {
     let append = |client, progress: &_| append_until_stopped(targets, client, progress);
     work_during(clients, append, disturb)
+}
+
+/// Runs `disturb` while `clients` clients append. Then asserts that every append ran exactly once, and that all
+/// replicas have the same state.
+pub fn assert_appends_survive(
+    cluster: &mut Cluster,
+    clients: usize,
+    disturb: impl FnOnce(&mut Cluster, &Progress),
+) {
+    let targets = cluster.targets();
+    let ledgers = append_during(&targets, clients, |progress| disturb(cluster, progress));
+    assert!(ledgers.iter().all(|ledger| ledger.count() > 0));
+    assert_all_found(&targets, &ledgers);
+    cluster.assert_replicas_agree();
 }
 
 fn append_until_stopped(targets: &[String], client: usize, progress: &Progress) -> Ledger {

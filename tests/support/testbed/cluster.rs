@@ -87,6 +87,13 @@ impl Cluster {
         }
     }
 
+    /// Sets an environment variable of every node, from its next start on.
+    pub fn set_env(&mut self, name: &str, value: impl Display) {
+        for node in &mut self.nodes {
+            node.config_mut().environment.insert(name.to_owned(), value.to_string());
+        }
+    }
+
     /// Has every node serve clients of Redis from its next start on; returns where.
     pub fn serve_resp(&mut self) -> Vec<SocketAddr> {
         let address = |node: &mut Node| *node.config_mut().resp.get_or_insert_with(free_address);
@@ -97,6 +104,13 @@ impl Cluster {
     #[track_caller]
     pub fn start_all(&mut self) {
         self.nodes.iter_mut().for_each(Node::start);
+        self.await_leaders();
+    }
+
+    /// Starts a stopped node, and waits until all nodes are ready and agree on the leaders.
+    #[track_caller]
+    pub fn bring_back(&mut self, position: usize) {
+        self.nodes[position].start();
         self.await_leaders();
     }
 

@@ -85,6 +85,28 @@ impl Node {
         self.process.take().expect("a node that was started").kill();
     }
 
+    /// Kills the process and starts a new one, without waiting for it.
+    #[track_caller]
+    pub fn restart(&mut self) {
+        self.kill();
+        self.start();
+    }
+
+    /// Kills the process, if there is one, and removes the data directory.
+    #[track_caller]
+    pub fn wipe(&mut self) {
+        self.process = None;
+        std::fs::remove_dir_all(&self.config.data_dir).expect("the node has a data directory");
+    }
+
+    /// Starts the node, and asserts that it exits with code 1 and logs `cause`.
+    #[track_caller]
+    pub fn assert_start_fails(&mut self, cause: &str) {
+        self.start();
+        let (status, log) = (self.await_exit(), self.log_since_start());
+        assert!(status.code() == Some(1) && log.contains(cause), "{cause}: {status}\n{log}");
+    }
+
     /// SIGTERM; waits for its end.
     #[track_caller]
     pub fn terminate(&mut self) -> ExitStatus {
@@ -148,6 +170,12 @@ impl Node {
         http::get(self.config.admin, path).expect("the node answers")
     }
 
+    /// Returns the JSON that the admin port serves at `path`, and panics on any other response.
+    #[track_caller]
+    pub fn json(&self, path: &str) -> serde_json::Value {
+        serde_json::from_str(&self.get(path).1).expect("JSON")
+    }
+
     /// `sunstar ctl` of its own program, asking only this node.
     pub fn ctl(&self) -> Ctl {
         Ctl::new(&self.config.program, [self.config.admin])
@@ -161,6 +189,12 @@ impl Node {
     /// What it has logged since its last start.
     pub fn log_since_start(&self) -> String {
         self.log_from(self.log_start)
+    }
+
+    /// Waits until the node has logged `text` since its last start.
+    #[track_caller]
+    pub fn await_log(&self, text: &str) {
+        wait_until(text, || self.log_since_start().contains(text));
     }
 
     fn log_from(&self, offset: u64) -> String {

@@ -118,10 +118,14 @@ impl NodeStatus {
         Self::get(admin, "/status?hash=1")
     }
 
+    /// Returns all replicas of the node, including that of the shard master.
+    pub fn replicas(&self) -> impl Iterator<Item = &GroupStatus> {
+        self.cores.iter().flat_map(|core| &core.groups)
+    }
+
     /// Its replicas of groups that own slots, by group.
     pub fn groups(&self) -> Vec<&GroupStatus> {
-        let all = self.cores.iter().flat_map(|core| &core.groups);
-        let mut groups: Vec<_> = all.filter(|group| group.group != SHARD_MASTER).collect();
+        let mut groups: Vec<_> = self.replicas().filter(|it| it.group != SHARD_MASTER).collect();
         groups.sort_by_key(|group| group.group);
         groups
     }

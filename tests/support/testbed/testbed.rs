@@ -1,6 +1,7 @@
 //! The program under test, and where its nodes keep their files.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -80,9 +81,8 @@ impl Testbed {
         let directory = self.new_directory();
         let mut cluster = Cluster::new(&self.program, directory.path(), shape).owning(directory);
         // The tests' nodes would write some 30 GB of zeros. It is a variable, since older releases would refuse the flag.
-        for node in cluster.nodes().iter_mut().filter(|_| is_test_thread()) {
-            let variable = "SUNSTAR_STORAGE_ZERO_LOG_SEGMENTS".to_owned();
-            node.config_mut().environment.insert(variable, false.to_string());
+        if is_test_thread() {
+            cluster.set_env("SUNSTAR_STORAGE_ZERO_LOG_SEGMENTS", false);
         }
         cluster
     }
@@ -98,5 +98,14 @@ impl Testbed {
         cluster.pass(arguments);
         cluster.start_all();
         cluster
+    }
+
+    /// Starts a cluster like `start_with`, with a Redis port on every node. Also returns those addresses.
+    pub fn start_resp(&self, shape: Shape, arguments: &[&str]) -> (Cluster, Vec<SocketAddr>) {
+        let mut cluster = self.prepare(shape);
+        let addresses = cluster.serve_resp();
+        cluster.pass(arguments);
+        cluster.start_all();
+        (cluster, addresses)
     }
 }
