@@ -19,9 +19,7 @@ use sha2::{Digest, Sha256};
 use sunstar_testbed::Testbed;
 
 use self::nodes::Hosts;
-use crate::release::{
-    self, ABORTED, ACROSS, COMPACT, CONSUMERS, EMBEDDED, Release, STRINGS, TYPED,
-};
+use crate::release::{ABORTED, ACROSS, COMPACT, CONSUMERS, EMBEDDED, Release, STRINGS, TYPED};
 
 /// The check of one archive.
 struct Job<'a> {
@@ -36,7 +34,7 @@ struct Job<'a> {
 pub(crate) fn check(testbed: &Testbed, releases: &[Release]) -> io::Result<Vec<String>> {
     let mut queues: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for release in releases {
-        for job in jobs(testbed, release)? {
+        for job in jobs(testbed, release) {
             queues.entry(job.hosts).or_default().push(job);
         }
     }
@@ -59,7 +57,7 @@ pub(crate) fn record(testbed: &Testbed, release: &Path) -> io::Result<()> {
     typed::record(testbed, &release.join(TYPED))
 }
 
-fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> io::Result<Vec<Job<'a>>> {
+fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> Vec<Job<'a>> {
     let mut jobs = Vec::new();
     let name = |set| format!("{} {set}", release.name);
     if let Some(folder) = release.part(STRINGS) {
@@ -70,11 +68,10 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> io::Result<Vec<Job<'a>>>
         }
     }
     if let Some(folder) = release.part(TYPED) {
-        let expected = release::read_lines(&folder.join(typed::EXPECTED))?;
-        let (other, copy) = (folder.clone(), expected.clone());
-        let run = Box::new(move || typed::check_directories(testbed, &folder, &expected));
+        let other = folder.clone();
+        let run = Box::new(move || typed::check_directories(testbed, &folder));
         jobs.push(Job { name: name("typed"), hosts: Some(Hosts::Three), run });
-        let run = Box::new(move || typed::check_backup(testbed, &other, &copy));
+        let run = Box::new(move || typed::check_backup(testbed, &other));
         jobs.push(Job { name: name("backup"), hosts: None, run });
     }
     for (part, contents) in
@@ -95,7 +92,7 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> io::Result<Vec<Job<'a>>>
         let run = Box::new(move || embedded::check(&folder));
         jobs.push(Job { name: name(EMBEDDED), hosts: Some(Hosts::One), run });
     }
-    Ok(jobs)
+    jobs
 }
 
 /// Runs a job in a thread of its own, so that its panic is one fault and the next job still runs.

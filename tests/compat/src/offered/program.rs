@@ -46,11 +46,8 @@ const ROUTES: [&str; 8] = [
 
 /// All but the Rust API.
 pub(super) fn surface(testbed: &Testbed) -> Surface {
-    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
-    let addresses = cluster.serve_resp();
-    cluster.set("resp-forward", true);
-    cluster.set("groups", 3);
-    cluster.start_all();
+    let (cluster, addresses) =
+        testbed.start_resp(Shape { nodes: 3, smp: 1 }, &["--resp-forward", "--groups=3"]);
     let mut redis = Connection::connect(addresses[0]);
     assert_eq!(redis.ask("SET a b"), "+OK");
     let running = [

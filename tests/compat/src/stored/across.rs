@@ -72,11 +72,8 @@ pub(super) fn check_backup(
 ) -> io::Result<Vec<String>> {
     let (_cluster, mut client) = typed::restore(testbed, folder)?;
     let mut faults = Bank::read(&mut client).audit("restored", &bounds(folder, "backup")?);
-    faults.extend(differences(
-        "restored",
-        &read_lines(&folder.join(EXPECTED))?,
-        &dump(&mut client),
-    ));
+    let expected = read_lines(&folder.join(EXPECTED))?;
+    faults.extend(differences("restored", &expected, &dump(&mut client)));
     Ok(faults)
 }
 

@@ -18,8 +18,7 @@ const SETTINGS: [&str; 4] =
 const IDENTITY: &str = "731ced9439e2ca1a";
 
 fn audit(cluster: &Cluster) -> Option<String> {
-    let (_, status) = cluster.all()[0].get("/status");
-    let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+    let status = cluster.all()[0].json("/status");
     if status["cluster"] != IDENTITY {
         return Some(format!("the cluster's identity has changed: {}", status["cluster"]));
     }

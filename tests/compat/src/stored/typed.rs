@@ -14,7 +14,7 @@ use sunstar_testbed::{Cluster, Shape, Signal, Testbed};
 use super::nodes::{self, Client, FAR_MS, Hosts, bytes, integer};
 use super::{differences, latin1, sha256};
 use crate::archive;
-use crate::release::write_lines;
+use crate::release::{read_lines, write_lines};
 
 pub(super) const EXPECTED: &str = "expected";
 pub(super) const DIRECTORIES: &str = "three-killed.tar.zst";
@@ -27,29 +27,23 @@ const LIBRARY: &str = "#!lua name=shop\n\
     redis.register_function('stock', function(keys) return redis.call('HLEN', keys[1]) end)";
 
 /// Opens the directories twice, the second time as the program itself left them; returns the faults.
-pub(super) fn check_directories(
-    testbed: &Testbed,
-    folder: &Path,
-    expected: &[String],
-) -> io::Result<Vec<String>> {
+pub(super) fn check_directories(testbed: &Testbed, folder: &Path) -> io::Result<Vec<String>> {
+    let expected = read_lines(&folder.join(EXPECTED))?;
     let mut cluster = nodes::prepare(testbed, Hosts::Three);
     nodes::unpack(&folder.join(DIRECTORIES), &cluster)?;
     let mut faults = Vec::new();
     for turn in ["first start", "second start"] {
         let mut found = dump(&mut nodes::start(&mut cluster));
         found.push(user_line(&cluster));
-        faults.extend(differences(turn, expected, &found));
+        faults.extend(differences(turn, &expected, &found));
         nodes::stop(&mut cluster, Signal::TERM);
     }
     Ok(faults)
 }
 
 /// Restores the backup into one new node; returns the faults.
-pub(super) fn check_backup(
-    testbed: &Testbed,
-    folder: &Path,
-    expected: &[String],
-) -> io::Result<Vec<String>> {
+pub(super) fn check_backup(testbed: &Testbed, folder: &Path) -> io::Result<Vec<String>> {
+    let expected = read_lines(&folder.join(EXPECTED))?;
     let (_cluster, mut client) = restore(testbed, folder)?;
     // A backup has no users.
     let expected = expected.iter().filter(|line| !line.starts_with("user: "));

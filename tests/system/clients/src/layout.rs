@@ -60,18 +60,11 @@ impl Leaders {
 const NODES: usize = 3;
 
 impl Nodes {
+    /// Starts the nodes. With `losses`, clients reach them through proxies that lose replies.
+    ///
     /// # Panics
     /// If they do not come to serve.
-    pub(crate) fn start(testbed: &Testbed, layout: Layout) -> Self {
-        Self::start_with(testbed, layout, None)
-    }
-
-    /// The same, behind proxies that lose answers.
-    pub(crate) fn start_behind(testbed: &Testbed, layout: Layout, losses: &Arc<Losses>) -> Self {
-        Self::start_with(testbed, layout, Some(losses))
-    }
-
-    fn start_with(testbed: &Testbed, layout: Layout, losses: Option<&Arc<Losses>>) -> Self {
+    pub(crate) fn start(testbed: &Testbed, layout: Layout, losses: Option<&Arc<Losses>>) -> Self {
         let mut cluster = testbed.prepare(Shape { nodes: NODES, smp: 1 });
         let config = cluster.directory().join("nodes.toml");
         std::fs::write(&config, "").expect("a writable directory");

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use sunstar_testbed::Testbed;
+use sunstar_testbed::{Testbed, work_during};
 
 use crate::conversation::{Answer, Conversation};
 use crate::layout::{Layout, Nodes};
@@ -26,27 +26,19 @@ pub(crate) fn check(
     let keys =
         clients.iter().flat_map(|client| ["once", "plain", "expiring"].map(|way| key(client, way)));
     let losses = Losses::of(keys);
-    let nodes = Nodes::start_behind(testbed, layout, &losses);
+    let nodes = Nodes::start(testbed, layout, Some(&losses));
     let door = nodes.door().to_string();
-    let counted: Vec<_> = std::thread::scope(|scope| {
-        let threads: Vec<_> = clients
-            .iter()
-            .map(|client| {
-                let program = libraries.program(client, &door);
-                scope.spawn(|| {
-                    let mut conversation = Conversation::begin(client.name, program);
-                    let mut count = |times: u64, way: &str| {
-                        conversation.order(&format!("count {} {times} {way}", key(client, way)))
-                    };
-                    let (once, plain) =
-                        (count(increments, "once"), count(increments / 10, "plain"));
-                    let order = format!("count {} {} once", key(client, "expiring"), Losses::EVERY);
-                    (once, plain, conversation.order(&order))
-                })
-            })
-            .collect();
-        threads.into_iter().map(|thread| thread.join().expect("a client's own count")).collect()
-    });
+    let work = |position: usize, _: &_| {
+        let client = clients[position];
+        let mut conversation = Conversation::begin(client.name, libraries.program(client, &door));
+        let mut count = |name: &str, times: u64, way: &str| {
+            conversation.order(&format!("count {} {times} {way}", key(client, name)))
+        };
+        let once = count("once", increments, "once");
+        let plain = count("plain", increments / 10, "plain");
+        (once, plain, count("expiring", Losses::EVERY, "once"))
+    };
+    let counted = work_during(clients.len(), work, |_| {});
     for (client, (once, plain, expired)) in clients.iter().zip(counted) {
         report(client, increments, &losses, (&once, &plain), tally);
         if !matches!(&expired, Answer::Broken(said) if said.contains("outcome unknown")) {

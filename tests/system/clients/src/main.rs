@@ -106,7 +106,7 @@ fn perform(arguments: &Arguments) -> Result<Tally, Trouble> {
             families::check_calmly(redis.door(), &clients, &libraries, &mut tally);
             continue;
         }
-        let mut nodes = Nodes::start(&testbed, layout);
+        let mut nodes = Nodes::start(&testbed, layout, None);
         command_line::check(layout, nodes.door(), &is_wanted, &mut tally)?;
         if !clients.is_empty() {
             families::check(&mut nodes, &clients, &libraries, &mut tally);

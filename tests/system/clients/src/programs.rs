@@ -1,6 +1,5 @@
 //! Programs that have to be there, and what is said when one is not.
 
-use std::ffi::OsStr;
 use std::process::{Command, ExitStatus};
 
 /// Why nothing can be checked.
@@ -58,20 +57,12 @@ pub(crate) fn require(redis: bool) -> Result<(), Trouble> {
 /// # Errors
 /// If it does not end well; with all it said.
 pub(crate) fn run(command: &mut Command) -> Result<String, Trouble> {
-    let output =
-        command.output().map_err(|source| Trouble::NotRun { command: line_of(command), source })?;
+    let (output, command) = (command.output(), format!("{command:?}"));
+    let output = output.map_err(|source| Trouble::NotRun { command: command.clone(), source })?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
         return Ok(said);
     }
     let said = said + &String::from_utf8_lossy(&output.stderr);
-    Err(Trouble::Command { command: line_of(command), status: output.status, said })
-}
-
-fn line_of(command: &Command) -> String {
-    let words: Vec<_> = std::iter::once(command.get_program())
-        .chain(command.get_args())
-        .map(OsStr::to_string_lossy)
-        .collect();
-    words.join(" ")
+    Err(Trouble::Command { command, status: output.status, said })
 }

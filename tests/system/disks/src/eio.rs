@@ -8,10 +8,10 @@ use sunstar_disks::export::{Export, Failing};
 use sunstar_disks::filesystem::{self, Mounted};
 use sunstar_disks::loop_device::LoopDevice;
 use sunstar_disks::{DiskError, create_image, require};
-use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Shape, Testbed};
+use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
+use sunstar_testbed::Testbed;
 
-use crate::place;
+use crate::start_on;
 
 const IMAGE_BYTES: u64 = 512 << 20;
 const CLIENTS: usize = 8;
@@ -38,9 +38,7 @@ pub(crate) fn check(testbed: &Testbed) -> Result<(), DiskError> {
 fn reads_fail_at_start(testbed: &Testbed) -> Result<(), DiskError> {
     let room = tempfile::Builder::new().prefix("eio-").tempdir().expect("room for an image");
     let disk = Disk::create(room.path())?;
-    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
-    place(cluster.node(VICTIM), disk.mounted.directory());
-    cluster.start_all();
+    let mut cluster = start_on(testbed, [disk.mounted.directory()]);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| progress.await_more("at first", 20));
     cluster.node(VICTIM).kill();
@@ -53,8 +51,7 @@ fn reads_fail_at_start(testbed: &Testbed) -> Result<(), DiskError> {
     let log = cluster.node(VICTIM).log();
     assert!(log.contains("Input/output error"), "the log does not say what was wrong:\n{log}");
     let disk = disk.replace(room.path())?;
-    cluster.node(VICTIM).start();
-    cluster.await_leaders();
+    cluster.bring_back(VICTIM);
     assert_all_found(&targets, &ledgers);
     cluster.assert_replicas_agree();
     drop(cluster);
@@ -67,11 +64,8 @@ fn one_disk_fails(testbed: &Testbed, failing: Failing) -> Result<(), DiskError> 
     let made = Disk::create(room.path())?;
     let mounted_at = made.mounted.directory().to_path_buf();
     let mut disk = Some(made);
-    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
-    place(cluster.node(VICTIM), &mounted_at);
-    cluster.start_all();
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    let mut cluster = start_on(testbed, [mounted_at.as_path()]);
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         progress.await_more("at first", 10);
         let broken = disk.as_mut().expect("made above").export.break_down(failing);
         broken.expect("the daemon serves");
@@ -81,14 +75,9 @@ fn one_disk_fails(testbed: &Testbed, failing: Failing) -> Result<(), DiskError> 
         progress.await_more("with one node less", 20);
         let replaced = disk.take().expect("made above").replace(room.path());
         disk = Some(replaced.expect("the image is whole"));
-        cluster.node(VICTIM).start();
-        cluster.await_leaders();
+        cluster.bring_back(VICTIM);
         progress.await_more("with all back", 10);
     });
-    assert!(ledgers.iter().all(|ledger| ledger.count() > 0));
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
-    drop(cluster);
     Ok(())
 }
 

@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 
 use sunstar_client::blocking::Client;
 use sunstar_client::{ClientError, Options, Rejection};
-use sunstar_disks::filesystem::{self, Mounted};
-use sunstar_disks::loop_device::LoopDevice;
-use sunstar_disks::{DiskError, create_image, require};
-use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Cluster, Shape, Testbed, wait_until};
+use sunstar_disks::filesystem::Mounted;
+use sunstar_disks::{DiskError, require};
+use sunstar_test_appends::assert_appends_survive;
+use sunstar_testbed::{Cluster, Testbed, wait_until};
 
-use crate::place;
+use crate::start_on;
 
 /// Some segments fit.
 const IMAGE_BYTES: u64 = 192 << 20;
@@ -44,32 +43,25 @@ pub(crate) fn check(testbed: &Testbed) -> Result<(), DiskError> {
 fn one_disk_is_full(testbed: &Testbed) -> Result<(), DiskError> {
     let room = room();
     let disk = small_disk(room.path(), "n1")?;
-    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
-    place(cluster.node(VICTIM), disk.directory());
-    cluster.start_all();
-    let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
+    let mut cluster = start_on(testbed, [disk.directory()]);
+    assert_appends_survive(&mut cluster, CLIENTS, |cluster, progress| {
         progress.await_more("at first", 10);
         let ballast = Ballast::fill(disk.directory());
-        let mut writer = Writer::connect(&targets);
+        let mut writer = Writer::connect(&cluster.targets());
         wait_until("the node notices", || {
             assert_eq!(writer.write(), Ok(()), "there is room on the other disks");
-            is_full(&mut cluster, VICTIM)
+            is_full(cluster, VICTIM)
         });
         wait_until("it leads nothing", || {
             cluster.node(VICTIM).status().is_some_and(|status| status.led().is_empty())
         });
         progress.await_more("with one disk full", 50);
         writer.assert_all_found();
-        assert!(cluster.node(VICTIM).is_running() && is_full(&mut cluster, VICTIM));
+        assert!(cluster.node(VICTIM).is_running() && is_full(cluster, VICTIM));
         ballast.remove();
-        wait_until("the node notices that there is room", || !is_full(&mut cluster, VICTIM));
+        wait_until("the node notices that there is room", || !is_full(cluster, VICTIM));
         progress.await_more("with room again", 20);
     });
-    assert!(ledgers.iter().all(|ledger| ledger.count() > 0));
-    assert_all_found(&targets, &ledgers);
-    cluster.assert_replicas_agree();
-    drop(cluster);
     Ok(())
 }
 
@@ -78,9 +70,7 @@ fn a_node_is_replaced_beside_a_full_disk(testbed: &Testbed) -> Result<(), DiskEr
     const LOST: usize = 2;
     let room = room();
     let disk = small_disk(room.path(), "n1")?;
-    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
-    place(cluster.node(VICTIM), disk.directory());
-    cluster.start_all();
+    let mut cluster = start_on(testbed, [disk.directory()]);
     let mut writer = Writer::connect(&cluster.targets());
     wait_until("a write before", || writer.write() == Ok(()));
     let mut ballast = Ballast::fill(disk.directory());
@@ -95,8 +85,7 @@ fn a_node_is_replaced_beside_a_full_disk(testbed: &Testbed) -> Result<(), DiskEr
     let before = known();
     let noted = || known() != before;
     let lost = cluster.node(LOST);
-    lost.kill();
-    std::fs::remove_dir_all(&lost.config().data_dir).expect("it was there");
+    lost.wipe();
     lost.start();
     let mut replace = cluster.node(1).ctl().command(&["member", "replace", "n3"]);
     let mut replaced = || replace.status().expect("the program runs");
@@ -111,7 +100,6 @@ fn a_node_is_replaced_beside_a_full_disk(testbed: &Testbed) -> Result<(), DiskEr
     cluster.await_leaders();
     writer.assert_all_found();
     cluster.assert_replicas_agree();
-    drop(cluster);
     Ok(())
 }
 
@@ -119,11 +107,7 @@ fn all_disks_are_full(testbed: &Testbed) -> Result<(), DiskError> {
     let room = room();
     let disks = ["n1", "n2", "n3"].map(|name| small_disk(room.path(), name));
     let disks: Vec<_> = disks.into_iter().collect::<Result<_, _>>()?;
-    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
-    for (node, disk) in cluster.nodes().iter_mut().zip(&disks) {
-        place(node, disk.directory());
-    }
-    cluster.start_all();
+    let mut cluster = start_on(testbed, disks.iter().map(Mounted::directory));
     let mut writer = Writer::connect(&cluster.targets());
     wait_until("a write before", || writer.write() == Ok(()));
     let ballasts: Vec<_> = disks.iter().map(|disk| Ballast::fill(disk.directory())).collect();
@@ -137,8 +121,7 @@ fn all_disks_are_full(testbed: &Testbed) -> Result<(), DiskError> {
     }
     writer.assert_all_found();
     for position in 0..3 {
-        cluster.node(position).kill();
-        cluster.node(position).start();
+        cluster.node(position).restart();
         cluster.await_leader_of_each();
     }
     // What the old client sends first goes into dead connections, and stays in doubt.
@@ -150,7 +133,6 @@ fn all_disks_are_full(testbed: &Testbed) -> Result<(), DiskError> {
     wait_until("all nodes have room", || !(0..3).any(|position| is_full(&mut cluster, position)));
     writer.assert_all_found();
     cluster.assert_replicas_agree();
-    drop(cluster);
     Ok(())
 }
 
@@ -170,11 +152,7 @@ fn room() -> tempfile::TempDir {
 }
 
 fn small_disk(room: &Path, name: &str) -> Result<Mounted, DiskError> {
-    let image = room.join(format!("{name}.image"));
-    create_image(&image, IMAGE_BYTES)?;
-    let device = LoopDevice::attach(&image)?;
-    filesystem::format(&device)?;
-    Mounted::mount(device, &room.join(name))
+    Mounted::create(&room.join(format!("{name}.image")), IMAGE_BYTES, &room.join(name))
 }
 
 /// Puts of large values, each under a key of its own.

@@ -4,8 +4,10 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use sunstar_testbed::wait::poll;
+
 use super::loop_device::LoopDevice;
-use super::{DiskError, at, programs};
+use super::{DiskError, at, create_image, programs};
 
 /// A mounted file system; unmounted when dropped, its device detached after it.
 #[derive(Debug)]
@@ -27,6 +29,22 @@ pub fn format(device: &LoopDevice) -> Result<(), DiskError> {
 }
 
 impl Mounted {
+    /// Creates an image of `bytes` with an empty ext4, and mounts it at `directory`.
+    ///
+    /// # Errors
+    /// If any step fails.
+    pub fn create(image: &Path, bytes: u64, directory: &Path) -> Result<Self, DiskError> {
+        create_image(image, bytes)?;
+        let device = LoopDevice::attach(image)?;
+        format(&device)?;
+        Self::mount(device, directory)
+    }
+
+    /// Returns the path of the loop device.
+    pub fn device(&self) -> &Path {
+        self.device.as_ref().expect("only `unmount` takes it").path()
+    }
+
     /// Mounts the file system of `device` at `directory`, which is created if need be.
     ///
     /// # Errors
@@ -69,18 +87,10 @@ impl Drop for Mounted {
 ///
 /// # Errors
 /// If somebody uses it for long.
-#[expect(clippy::disallowed_methods, reason = "between two attempts, not instead of one")]
 pub fn unmount(directory: &Path) -> Result<(), DiskError> {
     let attempt = || programs::run("umount", &[directory]).map(drop);
-    for _ in 0..BUSY_ATTEMPTS {
-        if attempt().is_ok() {
-            return Ok(());
-        }
-        std::thread::sleep(BETWEEN_ATTEMPTS);
-    }
-    attempt()
+    poll(BUSY_TIMEOUT, || attempt().ok()).map_or_else(attempt, Ok)
 }
 
 /// How long a file system may stay in use by processes that are gone.
-const BUSY_ATTEMPTS: u32 = 500;
-const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(20);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(20);

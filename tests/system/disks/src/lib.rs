@@ -81,7 +81,8 @@ pub fn create_image(path: &Path, bytes: u64) -> Result<(), DiskError> {
         .map_err(at("create the image", path))
 }
 
-fn at(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskError {
+/// Returns a function that adds the attempted action and its path to an I/O error.
+pub fn at(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskError {
     let path = path.to_path_buf();
     move |source| DiskError::Io { action, path, source }
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use sunstar_testbed::{Node, Testbed};
+use sunstar_testbed::{Cluster, Shape, Testbed};
 
 /// Checks of Sunstar on disks that are full or fail. Needs root.
 #[derive(Debug, Parser)]
@@ -61,10 +61,14 @@ fn perform(check: &Check, server: Option<&Path>) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Has a node that was never started keep its data in `directory`.
-fn place(node: &Node, directory: &Path) {
-    let data = directory.join("data");
-    std::fs::create_dir(&data).expect("an empty file system");
-    let name = &node.config().data_dir;
-    std::os::unix::fs::symlink(data, name).expect("a node without data");
+/// Starts three nodes. The first ones keep their data on `disks`, one each.
+fn start_on<'a>(testbed: &Testbed, disks: impl IntoIterator<Item = &'a Path>) -> Cluster {
+    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
+    for (config, disk) in cluster.configs().zip(disks) {
+        let data = disk.join("data");
+        std::fs::create_dir(&data).expect("an empty file system");
+        std::os::unix::fs::symlink(data, &config.data_dir).expect("a node without data");
+    }
+    cluster.start_all();
+    cluster
 }

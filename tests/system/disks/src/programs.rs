@@ -1,7 +1,7 @@
 //! Programs that make disks, and what is said when one is missing.
 
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use super::DiskError;
@@ -77,12 +77,8 @@ pub(super) fn find(program: &str) -> Result<PathBuf, DiskError> {
     let directories = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
     directories
         .map(|directory| directory.join(program))
-        .find(|path| is_file(path))
+        .find(|path| path.is_file())
         .ok_or(DiskError::Missing { program, package })
-}
-
-fn is_file(path: &Path) -> bool {
-    std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file())
 }
 
 #[cfg(test)]

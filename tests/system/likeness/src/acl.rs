@@ -8,7 +8,7 @@ use crate::connection::{Connection, text_of, words};
 use crate::grammar::Grammar;
 use crate::reply::{bulk, elements};
 use crate::report::Report;
-use crate::servers::{Servers, Trouble};
+use crate::servers::{Result, Servers};
 
 const RULES: &[&str] = &[
     "on",
@@ -101,7 +101,7 @@ pub(crate) fn compare(
     seed: u64,
     users: usize,
     report: &mut Report,
-) -> Result<(), Trouble> {
+) -> Result<()> {
     let mut both =
         Comparison { node: servers.node()?, redis: servers.redis()?, report, compared: 0 };
     both.categories()?;
@@ -119,7 +119,7 @@ pub(crate) fn compare(
 
 impl Comparison<'_> {
     /// Of the commands that both have, each category holds the same.
-    fn categories(&mut self) -> Result<(), Trouble> {
+    fn categories(&mut self) -> Result<()> {
         let common = &self.node.names()? & &self.redis.names()?;
         let categories = self.redis.ask(&[words("ACL CAT")])?.concat();
         for category in String::from_utf8_lossy(&categories).lines().skip(2).step_by(2) {
@@ -136,7 +136,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn user(&mut self, rng: &mut Rng, grammar: &mut Grammar) -> Result<(), Trouble> {
+    fn user(&mut self, rng: &mut Rng, grammar: &mut Grammar) -> Result<()> {
         let mut lines = Vec::new();
         for _ in 0..3 {
             let mut line = words("ACL SETUSER u");
@@ -159,7 +159,7 @@ impl Comparison<'_> {
         self.ask(&words("ACL DELUSER u"), &before, str::to_owned).map(drop)
     }
 
-    fn has_empty_key(&mut self, line: &[Vec<u8>]) -> Result<bool, Trouble> {
+    fn has_empty_key(&mut self, line: &[Vec<u8>]) -> Result<bool> {
         let keys = self.redis.ask(&[[&words("COMMAND GETKEYS"), line].concat()])?.concat();
         Ok(elements(&keys).into_iter().any(|key| bulk(key) == Some(b"")))
     }
@@ -170,7 +170,7 @@ impl Comparison<'_> {
         line: &[Vec<u8>],
         before: &str,
         essence: impl Fn(&str) -> String,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool> {
         let [ours, theirs] = [self.node.ask(&[line.to_vec()])?, self.redis.ask(&[line.to_vec()])?]
             .map(|replies| essence(&String::from_utf8_lossy(&replies[0])));
         self.compared += 1;

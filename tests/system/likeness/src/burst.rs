@@ -9,7 +9,7 @@ use crate::connection::{Connection, Line, text_of};
 use crate::exceptions::{self, Case, Catalogue, Probe, Verdict};
 use crate::reply;
 use crate::report::Report;
-use crate::servers::{Servers, Trouble};
+use crate::servers::{Result, Servers};
 
 /// Runs a command in another database than the connection's.
 const IN_DATABASE: &str = "redis.call('select', ARGV[1]) return redis.call(unpack(ARGV, 2))";
@@ -44,18 +44,14 @@ struct Request {
 }
 
 impl Pair {
-    pub(crate) fn connect(servers: &Servers) -> Result<Self, Trouble> {
+    pub(crate) fn connect(servers: &Servers) -> Result<Self> {
         let (mut node, mut redis) = (servers.node()?, servers.redis()?);
         let catalogue = Catalogue { ours: node.names()?, theirs: redis.names()? };
         Ok(Self { node, redis, catalogue })
     }
 
     /// Returns how many commands were judged: none is once the servers may hold different data.
-    pub(crate) fn compare(
-        &mut self,
-        lines: &[Line],
-        report: &mut Report,
-    ) -> Result<usize, Trouble> {
+    pub(crate) fn compare(&mut self, lines: &[Line], report: &mut Report) -> Result<usize> {
         #[expect(clippy::disallowed_methods, reason = "lifetimes may differ by this time")]
         let began = Instant::now();
         let ours = self.node.ask(lines)?;

@@ -13,7 +13,7 @@ pub(crate) use rules::{Rules, covers};
 use crate::connection::Connection;
 use crate::exceptions::Verdict;
 use crate::report::Report;
-use crate::servers::{Servers, Trouble};
+use crate::servers::{Result, Servers};
 
 /// Random commands of one round.
 const ROUND: usize = 300;
@@ -33,7 +33,7 @@ pub(crate) fn compare(
     mut rules: Rules,
     count: usize,
     report: &mut Report,
-) -> Result<(), Trouble> {
+) -> Result<()> {
     let mut both = Comparison { node: servers.node()?, redis: servers.redis()?, report };
     // Redis notices timeouts only so often.
     ask(&mut both.redis, &rules.lines("CONFIG SET hz 500"))?;
@@ -57,7 +57,7 @@ pub(crate) fn compare(
 
 impl Comparison<'_> {
     /// Returns how many lines agree before the first difference, after which the keys may differ too.
-    fn run(&mut self, lines: &[Line]) -> Result<usize, Trouble> {
+    fn run(&mut self, lines: &[Line]) -> Result<usize> {
         let answers = ask(&mut self.node, lines)?;
         let asked: Vec<_> =
             lines.iter().zip(&answers).map(|(line, ours)| judge::counterpart(line, ours)).collect();
@@ -78,7 +78,7 @@ impl Comparison<'_> {
     }
 }
 
-fn ask(connection: &mut Connection, lines: &[Line]) -> Result<Vec<Vec<u8>>, Trouble> {
+fn ask(connection: &mut Connection, lines: &[Line]) -> Result<Vec<Vec<u8>>> {
     let bytes = |line: &Line| line.iter().map(|word| word.as_bytes().to_vec()).collect();
     Ok(connection.ask(&lines.iter().map(bytes).collect::<Vec<_>>())?)
 }
@@ -91,12 +91,8 @@ fn describe(lines: &[Line], ours: &[u8], theirs: &[u8]) -> String {
         .iter()
         .map(|it| shown(it.join(" ").as_bytes()))
         .collect();
-    let from = ours
-        .iter()
-        .zip(theirs)
-        .take_while(|(one, other)| one == other)
-        .count()
-        .saturating_sub(SHOWN_MAX / 4);
+    let common = ours.iter().zip(theirs).take_while(|(one, other)| one == other).count();
+    let from = common.saturating_sub(SHOWN_MAX / 4);
     format!(
         "  {}\n  sunstar: {}\n  redis:   {}",
         last.join(" | "),

@@ -8,7 +8,7 @@ use crate::connection::{Line, words};
 use crate::grammar::Grammar;
 use crate::reference::Reference;
 use crate::report::Report;
-use crate::servers::Trouble;
+use crate::servers::Result;
 
 /// Words that move keys: options, and counts that are right, wrong, or right only to C's `atoi`.
 const MISTAKES: &[&str] = &[
@@ -34,12 +34,7 @@ const MISTAKES: &[&str] = &[
     "",
 ];
 
-pub(crate) fn compare(
-    pair: &mut Pair,
-    seed: u64,
-    count: usize,
-    report: &mut Report,
-) -> Result<(), Trouble> {
+pub(crate) fn compare(pair: &mut Pair, seed: u64, count: usize, report: &mut Report) -> Result<()> {
     let common = &pair.catalogue.ours & &pair.catalogue.theirs;
     let (mut rng, mut rules, mut grammar) =
         (Rng::with_seed(seed), Rules::new(seed, Reference::Redis7), Grammar::new(seed, &[]));

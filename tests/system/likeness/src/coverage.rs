@@ -9,7 +9,7 @@ use crate::connection::words;
 use crate::reference::Reference;
 use crate::reply::{bulk, elements};
 use crate::report::Report;
-use crate::servers::{Servers, Trouble};
+use crate::servers::{Result, Servers};
 
 /// What is left out, and why: `command`, `command|subcommand` or `command:OPTION`. `docs/redis.md` tells users.
 const LEFT_OUT: &[(&str, &str)] = &[
@@ -30,7 +30,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
 const TYPES: &str =
     "bitmap generic geo hash hyperloglog list scripting set sorted-set stream string";
 
-pub(crate) fn compare(servers: &Servers, report: &mut Report) -> Result<(), Trouble> {
+pub(crate) fn compare(servers: &Servers, report: &mut Report) -> Result<()> {
     let question = [words("COMMAND DOCS")];
     let counts = |group: &str| {
         servers.reference == Reference::Redis7 || TYPES.split(' ').any(|it| it == group)

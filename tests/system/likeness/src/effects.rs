@@ -8,7 +8,7 @@ use fastrand::Rng;
 use crate::connection::{Connection, Line, text_of, words};
 use crate::reply::{bulk, elements};
 use crate::report::Report;
-use crate::servers::{Servers, Trouble};
+use crate::servers::{Result, Servers};
 
 /// Calls of one round.
 const ROUND: usize = 100;
@@ -57,7 +57,7 @@ pub(crate) fn compare(
     seed: u64,
     count: usize,
     report: &mut Report,
-) -> Result<(), Trouble> {
+) -> Result<()> {
     let mut rng = Rng::with_seed(seed);
     let mut ours = Side::new(servers.node()?, servers.node()?)?;
     let mut theirs = Side::new(servers.redis()?, servers.redis()?)?;
@@ -155,7 +155,7 @@ fn call(rng: &mut Rng) -> Vec<Line> {
 }
 
 impl Side {
-    fn new(mut client: Connection, mut listener: Connection) -> Result<Self, Trouble> {
+    fn new(mut client: Connection, mut listener: Connection) -> Result<Self> {
         let setup = [
             "HELLO 3",
             "FLUSHALL",
@@ -170,12 +170,12 @@ impl Side {
         Ok(Self { client, listener })
     }
 
-    fn close(mut self) -> Result<(), Trouble> {
+    fn close(mut self) -> Result<()> {
         let line = [words("CONFIG SET notify-keyspace-events"), vec![Vec::new()]].concat();
         Ok(self.client.ask(&[line]).map(drop)?)
     }
 
-    fn ask(&mut self, lines: &[Line]) -> Result<Heard, Trouble> {
+    fn ask(&mut self, lines: &[Line]) -> Result<Heard> {
         let Heard(mut replies, mut invalidated) = Heard(Vec::new(), BTreeSet::new());
         for lines in [lines, &[words("PING")]] {
             let count = replies.len() + lines.len();
@@ -192,7 +192,7 @@ impl Side {
     }
 
     /// Of each key, in order. Those of different groups have no order, so each key gets a last event of its own.
-    fn events(&mut self) -> Result<BTreeMap<String, Vec<String>>, Trouble> {
+    fn events(&mut self) -> Result<BTreeMap<String, Vec<String>>> {
         let ends =
             keys().flat_map(|key| [format!("SET {key} end EX 1000"), format!("PERSIST {key}")]);
         self.ask(&ends.map(|line| words(&line)).collect::<Vec<_>>())?;

@@ -34,7 +34,7 @@ use connection::{Connection, words};
 use grammar::Grammar;
 use reference::Reference;
 use report::Report;
-use servers::{Servers, Trouble};
+use servers::{Result, Servers, Trouble};
 
 /// Gives the same commands to a node and to Redis or Valkey, and compares what they answer.
 #[derive(Debug, Parser)]
@@ -91,7 +91,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn perform(arguments: &Arguments) -> Result<Report, Trouble> {
+fn perform(arguments: &Arguments) -> Result<Report> {
     let servers = Servers::start(arguments.server.as_deref(), &arguments.redis, arguments.groups)?;
     let mut report = Report::default();
     if arguments.only.is_empty() && arguments.families.is_empty() {
@@ -108,18 +108,15 @@ fn perform(arguments: &Arguments) -> Result<Report, Trouble> {
 }
 
 /// Users, the lines of the grammar, and what `COMMAND` says.
-fn compare_bursts(
-    servers: &Servers,
-    arguments: &Arguments,
-    report: &mut Report,
-) -> Result<(), Trouble> {
+fn compare_bursts(servers: &Servers, arguments: &Arguments, report: &mut Report) -> Result<()> {
+    let Arguments { seed, key_lines, .. } = *arguments;
     let mut pair = Pair::connect(servers)?;
     let is_covered = |name: &&String| grammar::covers(name) || collections::covers(name);
     if let Some(name) = pair.catalogue.ours.iter().find(|name| !is_covered(name)) {
         return Err(Trouble::Uncovered(name.clone()));
     }
-    let mut grammar = Grammar::new(arguments.seed, &arguments.only);
-    acl::compare(servers, arguments.seed, arguments.users, report)?;
+    let mut grammar = Grammar::new(seed, &arguments.only);
+    acl::compare(servers, seed, arguments.users, report)?;
     let mut compared = 0;
     while compared < arguments.lines {
         begin(&mut pair.node)?;
@@ -135,19 +132,14 @@ fn compare_bursts(
     }
     println!("{compared} commands compared");
     if arguments.only.is_empty() {
-        effects::compare(servers, arguments.seed, arguments.effect_calls, report)?;
-        commands::compare(
-            &mut Pair::connect(servers)?,
-            arguments.seed,
-            arguments.key_lines,
-            report,
-        )?;
+        effects::compare(servers, seed, arguments.effect_calls, report)?;
+        commands::compare(&mut Pair::connect(servers)?, seed, key_lines, report)?;
     }
     Ok(())
 }
 
 /// Both begin each burst with the same: no key, one script, one library, and a slow log that stays empty.
-fn begin(connection: &mut Connection) -> Result<(), Trouble> {
+fn begin(connection: &mut Connection) -> Result<()> {
     let lines = [
         &["RESET"][..],
         &["FLUSHALL"],

@@ -8,6 +8,8 @@ use sunstar_testbed::{Cluster, Process, Shape, Testbed, free_address, process, w
 use crate::connection::{Connection, words};
 use crate::reference::Reference;
 
+pub(crate) type Result<T, E = Trouble> = std::result::Result<T, E>;
+
 /// Why nothing can be compared.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {
@@ -41,11 +43,7 @@ impl Servers {
     ///
     /// # Errors
     /// If one is missing, or another version.
-    pub(crate) fn start(
-        server: Option<&Path>,
-        program: &Path,
-        groups: u32,
-    ) -> Result<Self, Trouble> {
+    pub(crate) fn start(server: Option<&Path>, program: &Path, groups: u32) -> Result<Self> {
         let testbed = Testbed::locate(server).map_err(Trouble::NoServer)?;
         let name = program.display().to_string();
         let missing = |source| Trouble::NoRedis { program: name.clone(), source };
@@ -87,12 +85,12 @@ impl Servers {
     }
 
     /// A connection to the node.
-    pub(crate) fn node(&self) -> Result<Connection, Trouble> {
+    pub(crate) fn node(&self) -> Result<Connection> {
         Ok(Connection::open(self.node_address, self.is_untagged)?)
     }
 
     /// A connection to the redis-server.
-    pub(crate) fn redis(&self) -> Result<Connection, Trouble> {
+    pub(crate) fn redis(&self) -> Result<Connection> {
         Ok(Connection::open(self.redis_address, self.is_untagged)?)
     }
 }

@@ -3,11 +3,9 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, TryRecvError};
-use std::thread;
 
 use serde_json::Value;
-use sunstar_testbed::{Cluster, Process, process};
+use sunstar_testbed::{Cluster, Process, Progress, process, work_during};
 
 use crate::{across, sleepers};
 
@@ -30,22 +28,16 @@ impl Load {
 
     /// Does `work` under load. No command of a native client may fail or have an unknown outcome.
     pub(crate) fn during(&self, phase: &str, work: impl FnOnce()) {
-        let (working, ended) = mpsc::channel::<()>();
-        thread::scope(|scope| {
-            // On a busy machine the work outlasts one run.
-            scope.spawn(move || {
+        // On a busy machine the work outlasts one run.
+        let repeat = |_, progress: &Progress| {
+            self.run();
+            while !progress.is_stopped() {
                 self.run();
-                while ended.try_recv() == Err(TryRecvError::Empty) {
-                    self.run();
-                }
-            });
-            match &self.gateways {
-                Some(nodes) => {
-                    sleepers::during(nodes, phase, || across::during(nodes, phase, work));
-                }
-                None => work(),
             }
-            drop(working);
+        };
+        work_during(1, repeat, |_| match &self.gateways {
+            Some(nodes) => sleepers::during(nodes, phase, || across::during(nodes, phase, work)),
+            None => work(),
         });
     }
 

@@ -17,9 +17,7 @@ impl Rollout {
     /// Founds a cluster with `old`, and waits until it is at `version`. `new` will administer it.
     pub(crate) fn start(old: &Path, new: &Path, version: u8) -> Self {
         let mut cluster = Testbed::new(old).prepare(Shape { nodes: 3, smp: 1 });
-        cluster.set("groups", 3);
-        cluster.set("memory", "256MiB");
-        cluster.set("resp-forward", true);
+        cluster.pass(&["--groups=3", "--memory=256MiB", "--resp-forward"]);
         cluster.serve_resp();
         cluster.nodes().iter_mut().for_each(Node::start);
         let ctl = Ctl::new(new, cluster.configs().map(|config| config.admin));
@@ -61,7 +59,7 @@ impl Rollout {
     /// The cluster versions of all replicas, if all nodes answer.
     pub(crate) fn versions(&self) -> Option<BTreeSet<u8>> {
         let statuses: Option<Vec<_>> = self.cluster.all().iter().map(Node::status).collect();
-        Some(statuses?.iter().flat_map(replicas).map(|replica| replica.version).collect())
+        Some(statuses?.iter().flat_map(NodeStatus::replicas).map(|it| it.version).collect())
     }
 
     pub(crate) fn await_version(&self, version: u8) {
@@ -76,7 +74,7 @@ impl Rollout {
         wait_until("all nodes apply the same entries", || {
             let statuses = self.cluster.configs().map(|it| NodeStatus::with_hashes_at(it.admin));
             let Some(statuses) = statuses.collect::<Option<Vec<_>>>() else { return false };
-            replicas(&statuses[0]).all(|first| is_level_and_equal(first, &statuses[1..]))
+            statuses[0].replicas().all(|first| is_level_and_equal(first, &statuses[1..]))
         });
     }
 
@@ -93,7 +91,7 @@ impl Rollout {
 
     fn await_leaders(&mut self) {
         self.cluster.nodes().iter_mut().for_each(Node::await_ready);
-        let is_led = |status: NodeStatus| replicas(&status).all(|it| it.leader.is_some());
+        let is_led = |status: NodeStatus| status.replicas().all(|it| it.leader.is_some());
         wait_until("all nodes are ready and know all leaders", || {
             self.cluster.all().iter().all(|it| it.is_ready() && it.status().is_some_and(is_led))
         });
@@ -106,12 +104,8 @@ fn is_level_and_equal(first: &GroupStatus, others: &[NodeStatus]) -> bool {
     assert!(state_hash.is_some(), "g{group} has no state hash");
     others.iter().all(|status| {
         let level = |it: &&GroupStatus| (it.group, it.applied_index) == (*group, *applied_index);
-        let Some(other) = replicas(status).find(level) else { return false };
+        let Some(other) = status.replicas().find(level) else { return false };
         assert_eq!(&other.state_hash, state_hash, "states of g{group} at entry {applied_index}");
         true
     })
-}
-
-fn replicas(status: &NodeStatus) -> impl Iterator<Item = &GroupStatus> {
-    status.cores.iter().flat_map(|core| &core.groups)
 }

@@ -85,15 +85,10 @@ pub(crate) fn perform(
         let lanes: Vec<_> =
             lanes.into_iter().map(|lane| scope.spawn(|| lane.run(judge, &stop))).collect();
         let mut all = Vec::new();
-        let mut failure = None;
         for lane in lanes {
-            match lane.join() {
-                Ok(Ok(found)) => all.extend(found),
-                Ok(Err(error)) => failure = failure.or(Some(error)),
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
+            all.extend(lane.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
         }
-        failure.map_or(Ok(all), Err)
+        Ok(all)
     })
 }
 

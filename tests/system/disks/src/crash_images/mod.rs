@@ -54,7 +54,7 @@ pub(crate) fn check(testbed: &Testbed, extent: &Extent) -> Result<(), Box<dyn Er
     require(&["ip", "losetup", "mkfs.ext4", "mount", "qemu-storage-daemon", "umount"])?;
     let seed = extent.seed.unwrap_or_else(|| fastrand::u64(..));
     println!("seed {seed}");
-    let room = Room::new()?;
+    let mut room = Room::new()?;
     let mut cluster = prepare(testbed, &room.mounted());
     let recording = record(&mut cluster, &room)?;
     describe(&recording);
@@ -62,13 +62,13 @@ pub(crate) fn check(testbed: &Testbed, extent: &Extent) -> Result<(), Box<dyn Er
     let mut points = choose(&recording.write_log, extent.images, &mut rng);
     points.extend(choose_lies(&recording.write_log, LIES, &mut rng));
     points.sort_by_key(|point| point.happened);
-    room.note(format!("seed {seed}"));
+    room.unfinished_seed = Some(seed);
     let lanes = lanes::lay(testbed, &recording, &room, cluster, &points, &mut rng)?;
     let mut tally = Tally::default();
     for (point, found) in lanes::perform(lanes, judge)? {
         tally.add(&point, &found);
     }
-    room.succeeded();
+    room.unfinished_seed = None;
     tally.conclude()
 }
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use sunstar_disks::create_image;
 use sunstar_disks::export::Export;
-use sunstar_disks::filesystem::{self, Mounted};
+use sunstar_disks::filesystem::Mounted;
 use sunstar_disks::loop_device::LoopDevice;
 use sunstar_testbed::{Cluster, Node, Progress, Shape, Testbed, work_during};
 
@@ -86,10 +86,7 @@ pub(crate) fn record(cluster: &mut Cluster, room: &Room) -> Result<Recording, Bo
 
 /// A disk with an empty directory for each node.
 fn format(cluster: &Cluster, image: &Path, mounted: &Path) -> Result<(), Box<dyn Error>> {
-    create_image(image, IMAGE_BYTES)?;
-    let device = LoopDevice::attach(image)?;
-    filesystem::format(&device)?;
-    let disk = Mounted::mount(device, mounted)?;
+    let disk = Mounted::create(image, IMAGE_BYTES, mounted)?;
     for node in cluster.all() {
         std::fs::create_dir(directory_of(node, mounted))?;
     }
@@ -111,16 +108,13 @@ fn disturb(cluster: &mut Cluster, progress: &Progress) {
     progress.await_more("at first", 20);
     cluster.node(0).kill();
     progress.await_more("with one node less", 10);
-    cluster.node(0).start();
-    cluster.await_leaders();
+    cluster.bring_back(0);
     progress.await_more("with all nodes", 20);
     cluster.node(1).terminate();
-    cluster.node(1).start();
-    cluster.await_leaders();
+    cluster.bring_back(1);
     progress.await_more("before all are killed", 20);
     cluster.kill_all();
-    cluster.nodes().iter_mut().for_each(Node::start);
-    cluster.await_leaders();
+    cluster.start_all();
     go_on_until("all have made snapshots", progress, || cluster.all().iter().all(has_snapshot));
     let is_begun_anew = || cluster.all().iter().all(writes_over_segments);
     go_on_until("all have written over a segment given up", progress, is_begun_anew);

@@ -85,11 +85,7 @@ impl<'a> Trials<'a> {
         let looked = look(serving.cluster, &self.recording.expected, mark);
         drop(serving);
         drop(disk.unmount()?);
-        let (acknowledged, complaint) = match looked {
-            Ok(acknowledged) => (acknowledged, None),
-            Err(complaint) => (0, Some(complaint)),
-        };
-        Ok(Found { damage, acknowledged, complaint })
+        Ok(Found { damage, acknowledged: *looked.as_ref().unwrap_or(&0), complaint: looked.err() })
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use crate::reference::Reference;
-use crate::servers::Trouble;
+use crate::servers::{Result, Trouble};
 
 const TEXT: &str = include_str!("commands.txt");
 
@@ -43,7 +43,7 @@ impl Rules {
     }
 
     /// Takes all commands from the rules with these names, if any are given.
-    pub(crate) fn only(mut self, families: &[String]) -> Result<Self, Trouble> {
+    pub(crate) fn only(mut self, families: &[String]) -> Result<Self> {
         let mut commands = Vec::new();
         for name in families {
             let family = self.alternatives.get(name.as_str());
