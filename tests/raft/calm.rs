@@ -8,6 +8,7 @@
 use sunstar_base::{Index, Micros, NodeId, Term};
 use sunstar_raft::{Configuration, Raft};
 
+use crate::laws::is_quorum;
 use crate::storm::Storm;
 
 /// How long a group whose faults have ended may take, in election timeouts of the slowest clock.
@@ -133,9 +134,7 @@ impl Storm {
             self.world.now = self.world.now.max(wake);
             let states = self.world.states();
             assert!(self.world.now < end, "no progress in calm: {states:#?}");
-            for at in 0..self.world.nodes.len() {
-                self.world.tick(at);
-            }
+            self.world.tick_all();
         }
     }
 
@@ -190,14 +189,9 @@ impl Storm {
         let replicas = || here().filter_map(|node| Some((node.id, node.raft.as_ref()?)));
         let end = |raft: &Raft| (raft.term_at(raft.last_index()), raft.last_index());
         replicas().any(|(id, raft)| {
-            let members = raft.configuration();
-            let grants = |voter: &&NodeId| {
-                replicas().any(|(id, other)| id == **voter && end(other) <= end(raft))
-            };
-            let wins = |half: &Vec<NodeId>| {
-                half.is_empty() || half.iter().filter(grants).count() > half.len() / 2
-            };
-            members.is_voter(id) && wins(&members.voters) && wins(&members.outgoing)
+            let granting = replicas().filter(|(_, other)| end(other) <= end(raft));
+            let granting: Vec<_> = granting.map(|(id, _)| id).collect();
+            raft.configuration().is_voter(id) && is_quorum(raft.configuration(), &granting)
         })
     }
 }

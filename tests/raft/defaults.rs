@@ -9,18 +9,12 @@ use sunstar_raft::{
 };
 
 use crate::group::Group;
-use crate::world::World;
 
 /// Nodes 1 to `voters` and `spares` more, begun with blank disks and led by node 1.
 fn group(voters: u64, spares: u64) -> Group {
-    let mut world = World::new(&Configuration::new((1..=voters).map(NodeId)));
-    (voters + 1..=voters + spares).for_each(|id| world.add_spare(NodeId(id)));
-    for at in 0..world.nodes.len() {
-        world.nodes[at].plain = true;
-        world.nodes[at].disk.doubt = Some(Doubt::Blank);
-        world.start(at);
-    }
-    let mut group = Group { world };
+    let mut group = Group::with_nodes(voters, spares, |node| {
+        (node.plain, node.disk.doubt) = (true, Some(Doubt::Blank));
+    });
     group.run(0);
     group.lead(1);
     group.run(200);

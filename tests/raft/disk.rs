@@ -6,6 +6,7 @@ use sunstar_raft::{
 };
 
 /// What a crash leaves.
+#[derive(Default)]
 pub(crate) struct Disk {
     pub(crate) hard_state: HardState,
     /// Written beside the log: it may be ahead of what the log has durably.
@@ -37,16 +38,7 @@ impl Disk {
     pub(crate) fn new(configuration: &Configuration) -> Self {
         let snapshot =
             SnapshotMeta { configuration: configuration.clone(), ..SnapshotMeta::default() };
-        let (hard_state, base, log) = (HardState::default(), Default::default(), Vec::new());
-        Self {
-            hard_state,
-            snapshot,
-            base,
-            log,
-            doubt: None,
-            forgotten: Vec::new(),
-            lost: Index::ZERO,
-        }
+        Self { snapshot, ..Self::default() }
     }
 
     /// Forgets the entries from `from` on, beyond the snapshot; votes too, if that is what is in doubt,

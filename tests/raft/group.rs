@@ -5,6 +5,7 @@ use sunstar_raft::{
     Configuration, Entry, EntryKind, Input, Message, MessageBody, Raft, RaftConfig, RoleKind,
 };
 
+use crate::node::Node;
 use crate::world::World;
 
 /// A group of started nodes 1, 2, 3…
@@ -20,13 +21,21 @@ impl Group {
 
     /// With `spares` more nodes that belong to no group yet, and settings for all.
     pub(crate) fn with(voters: u64, spares: u64, settings: impl Fn(&mut RaftConfig)) -> Self {
+        Self::with_nodes(voters, spares, |node| settings(&mut node.config))
+    }
+
+    /// Starts a group like `with`, where `prepare` may also change each node's host and disk.
+    pub(crate) fn with_nodes(voters: u64, spares: u64, prepare: impl Fn(&mut Node)) -> Self {
         let mut world = World::new(&Configuration::new((1..=voters).map(NodeId)));
         (voters + 1..=voters + spares).for_each(|id| world.add_spare(NodeId(id)));
-        for at in 0..world.nodes.len() {
-            settings(&mut world.nodes[at].config);
-            world.start(at);
-        }
+        world.start_all(prepare);
         Self { world }
+    }
+
+    /// Returns the group after node `id` has won an election.
+    pub(crate) fn led_by(mut self, id: u64) -> Self {
+        self.lead(id);
+        self
     }
 
     pub(crate) fn at(&self, id: u64) -> usize {
@@ -59,8 +68,7 @@ impl Group {
     }
 
     pub(crate) fn campaign(&mut self, id: u64) {
-        let at = self.at(id);
-        self.world.step(at, Input::Campaign);
+        self.world.step(self.at(id), Input::Campaign);
     }
 
     /// Makes a node leader, with everybody's knowledge.
@@ -72,8 +80,7 @@ impl Group {
 
     /// Returns whether it was taken.
     pub(crate) fn propose(&mut self, id: u64, text: &str) -> bool {
-        let at = self.at(id);
-        self.world.propose(at, text).is_some_and(|result| result.is_ok())
+        self.world.propose(self.at(id), text).is_some_and(|result| result.is_ok())
     }
 
     /// Delivers everything in flight, and what comes of it.
@@ -100,7 +107,7 @@ impl Group {
         self.settle();
         while let Some(wake) = self.world.next_wake().filter(|&wake| wake <= end) {
             self.world.now = self.world.now.max(wake);
-            (0..self.world.nodes.len()).for_each(|at| self.world.tick(at));
+            self.world.tick_all();
             self.settle();
         }
         self.world.now = end;
@@ -126,8 +133,7 @@ impl Group {
     }
 
     pub(crate) fn isolate(&mut self, id: u64) {
-        let at = self.at(id);
-        self.world.isolate(at, true, true);
+        self.world.isolate(self.at(id), true, true);
     }
 
     pub(crate) fn heal(&mut self) {
@@ -135,13 +141,11 @@ impl Group {
     }
 
     pub(crate) fn crash(&mut self, id: u64) {
-        let at = self.at(id);
-        self.world.crash(at, 0);
+        self.world.crash(self.at(id), 0);
     }
 
     pub(crate) fn restart(&mut self, id: u64) {
-        let at = self.at(id);
-        self.world.start(at);
+        self.world.start(self.at(id));
     }
 
     /// Changes the voters, by the leader.
@@ -152,8 +156,7 @@ impl Group {
 
     /// Takes a snapshot and forgets everything it covers.
     pub(crate) fn compact(&mut self, id: u64) {
-        let at = self.at(id);
-        self.world.compact(at, 0);
+        self.world.compact(self.at(id), 0);
     }
 
     /// Moves every snapshot that was asked for, until nothing more happens.

@@ -128,15 +128,13 @@ impl Laws {
         for message in &output.messages {
             check_transfer(id, raft, message);
         }
-        for _ in &output.reads_failed {
-            self.tally.count("reads failed");
-        }
         for read in &output.reads {
             let at_least = self.reads.remove(&(id, read.context)).expect("asked for, once");
             assert!(read.index >= at_least, "{id}: stale read {} of {at_least}", read.index);
             self.tally.count("reads confirmed");
         }
         for context in &output.reads_failed {
+            self.tally.count("reads failed");
             self.reads.remove(&(id, *context)).expect("asked for, once");
         }
     }
@@ -312,13 +310,10 @@ impl Laws {
 
     /// A majority of each half gave its vote, durably.
     fn check_election(&self, id: NodeId, raft: &Raft) {
-        let members = raft.configuration();
-        for half in [&members.voters, &members.outgoing] {
-            let gave = |voter: &&NodeId| self.votes.get(&(raft.term(), **voter)) == Some(&id);
-            let count = half.iter().filter(gave).count();
-            let enough = half.is_empty() || count > half.len() / 2;
-            assert!(enough, "{id} leads {} by {count} votes of {half:?}", raft.term());
-        }
+        let (members, term) = (raft.configuration(), raft.term());
+        let gave = |voter: &NodeId| self.votes.get(&(term, *voter)) == Some(&id);
+        let voters: Vec<_> = members.members().filter(gave).collect();
+        assert!(is_quorum(members, &voters), "{id} leads {term} by {voters:?} of {members:?}");
     }
 
     /// What is committed is in every later leader's log.
@@ -333,7 +328,7 @@ fn is_life_token(message: &Message) -> bool {
     message.from == message.to && matches!(message.body, MessageBody::Survey { .. })
 }
 
-fn is_quorum(configuration: &Configuration, nodes: &[NodeId]) -> bool {
+pub(crate) fn is_quorum(configuration: &Configuration, nodes: &[NodeId]) -> bool {
     let majority = |half: &Vec<NodeId>| {
         let count = half.iter().filter(|voter| nodes.contains(voter)).count();
         half.is_empty() || count > half.len() / 2

@@ -6,17 +6,13 @@ use sunstar_raft::{
 };
 
 use crate::group::{Group, append};
-use crate::world::World;
 
 /// Five blank founders, of which 1 to 3 have elected node 1. Nodes 4 and 5 got no answer to their surveys.
 fn two_of_five_in_doubt(plain: bool) -> Group {
-    let mut world = World::new(&Configuration::new((1..=5).map(NodeId)));
-    for at in 0..5 {
-        (world.nodes[at].plain, world.nodes[at].disk.doubt) = (plain, Some(Doubt::Blank));
-        world.start(at);
-    }
-    (0..5).for_each(|at| world.tick(at));
-    let mut group = Group { world };
+    let mut group = Group::with_nodes(5, 0, |node| {
+        (node.plain, node.disk.doubt) = (plain, Some(Doubt::Blank));
+    });
+    group.world.tick_all();
     for _ in 0..2 {
         group.campaign(1);
         group.settle_but(|it| it.to.0 > 3 && matches!(it.body, MessageBody::SurveyResponse { .. }));

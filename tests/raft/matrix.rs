@@ -119,7 +119,6 @@ impl Case {
         let leader = self.leader();
         self.propose(leader, 1);
         let target = self.group.raft(leader).last_index().0;
-        let ids = ids.to_vec();
         self.until("agreement", |group| ids.iter().all(|&id| group.applied(id) >= target));
     }
 
@@ -161,12 +160,16 @@ impl Case {
         panic!("no change to {target:?}");
     }
 
+    fn change_fully(&mut self, target: &Configuration) {
+        self.change(target);
+        self.members(target);
+    }
+
     fn members(&mut self, target: &Configuration) {
-        let target = target.clone();
         self.until("the new members", |group| {
             leader_of(group).is_some_and(|id| {
                 let raft = group.raft(id);
-                raft.configuration() == &target && raft.configuration().is_voter(NodeId(id))
+                raft.configuration() == target && raft.configuration().is_voter(NodeId(id))
             })
         });
     }
@@ -318,9 +321,7 @@ fn a_leader_that_restarts_follows() {
 #[test]
 fn one_node_is_replaced() {
     every_cell(3, 1, |case| {
-        let target = voters([2, 3, 4]);
-        case.change(&target);
-        case.members(&target);
+        case.change_fully(&voters([2, 3, 4]));
         case.all_agree(&[2, 3, 4]);
     });
 }
@@ -330,9 +331,7 @@ fn all_nodes_are_replaced() {
     every_cell(3, 3, |case| {
         let leader = case.leader();
         case.propose(leader, 10);
-        let target = voters([4, 5, 6]);
-        case.change(&target);
-        case.members(&target);
+        case.change_fully(&voters([4, 5, 6]));
         case.all_agree(&[4, 5, 6]);
     });
 }
@@ -356,9 +355,7 @@ fn a_change_whose_leader_dies_is_finished_or_undone() {
 fn a_group_grows_and_shrinks() {
     every_cell(1, 4, |case| {
         for size in [3, 5, 2, 4, 1] {
-            let target = voters(1..=size);
-            case.change(&target);
-            case.members(&target);
+            case.change_fully(&voters(1..=size));
         }
         case.all_agree(&[1]);
     });
@@ -384,8 +381,7 @@ fn learners_follow_and_do_not_count() {
     every_cell(3, 1, |case| {
         let mut target = voters([1, 2, 3]);
         target.learners = vec![NodeId(4)];
-        case.change(&target);
-        case.members(&target);
+        case.change_fully(&target);
         case.all_agree(&[1, 2, 3, 4]);
         case.cut_off(&[4]);
         case.all_agree(&[1, 2, 3]);

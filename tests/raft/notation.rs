@@ -146,26 +146,8 @@ pub(crate) fn message(message: &Message) -> String {
 }
 
 /// A message's kind, as scripts name it.
-pub(crate) fn kind(body: &MessageBody) -> &'static str {
-    match body {
-        MessageBody::PreVote { .. } => "PreVote",
-        MessageBody::PreVoteResponse { .. } => "PreVoteResponse",
-        MessageBody::Vote { .. } => "Vote",
-        MessageBody::VoteResponse { .. } => "VoteResponse",
-        MessageBody::Append { .. } => "Append",
-        MessageBody::AppendResponse { .. } => "AppendResponse",
-        MessageBody::AppendReject { .. } => "AppendReject",
-        MessageBody::Heartbeat { .. } => "Heartbeat",
-        MessageBody::HeartbeatResponse { .. } => "HeartbeatResponse",
-        MessageBody::ReadIndex { .. } => "ReadIndex",
-        MessageBody::ReadIndexResponse { .. } => "ReadIndexResponse",
-        MessageBody::TimeoutNow => "TimeoutNow",
-        MessageBody::WhoLeads => "WhoLeads",
-        MessageBody::Propose { .. } => "Propose",
-        MessageBody::ProposeResponse { .. } => "ProposeResponse",
-        MessageBody::Survey { .. } => "Survey",
-        MessageBody::SurveyResponse { .. } => "SurveyResponse",
-    }
+pub(crate) fn kind(body: &MessageBody) -> String {
+    format!("{body:?}").chars().take_while(char::is_ascii_alphabetic).collect()
 }
 
 fn details(body: &MessageBody) -> String {
@@ -348,7 +330,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn parse_place(text: &str) -> (Term, Index) {
+pub(crate) fn parse_place(text: &str) -> (Term, Index) {
     let (term, index) = text.split_once('/').unwrap_or_else(|| panic!("term/index: {text}"));
     let number = |text: &str| text.parse().unwrap_or_else(|_| panic!("term/index: {text}"));
     (Term(number(term)), Index(number(index)))

@@ -68,9 +68,7 @@ fn fails(bug: Bug, seed: u64) -> bool {
 
 /// The place and the first line of what an assertion says.
 fn said_by(info: &panic::PanicHookInfo<'_>) -> String {
-    let payload = info.payload();
-    let text = payload.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or_default();
+    let text = info.payload_as_str().unwrap_or_default();
     let place = info.location().map(|place| {
         let file = place.file().rsplit('/').next().unwrap_or_default();
         format!("{file}:{}", place.line())

@@ -41,8 +41,9 @@
 //! | `force n1 n1 n3` | n1's log is made to say that n1 and n3 are the whole group |
 //! | `status`, `log n1` | show all states; show what is on a disk |
 
-use std::fmt::Write as _;
+use std::fmt::{Debug, Display, Write as _};
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
 use expect_test::expect_file;
 use sunstar_base::{Incarnation, Index, Micros, NodeId, Time};
@@ -170,15 +171,13 @@ fn create(words: &[&str], settings: &dyn Fn(&mut RaftConfig)) -> World {
     for spare in spares {
         world.add_spare(spare);
     }
-    for at in 0..world.nodes.len() {
+    world.start_all(|node| {
         for (name, value) in &options {
-            set_option(&mut world.nodes[at].config, name, value);
+            set_option(&mut node.config, name, value);
         }
-        settings(&mut world.nodes[at].config);
-        world.nodes[at].plain = plain;
-        world.nodes[at].disk.doubt = blank.then_some(Doubt::Blank);
-        world.start(at);
-    }
+        settings(&mut node.config);
+        (node.plain, node.disk.doubt) = (plain, blank.then_some(Doubt::Blank));
+    });
     world
 }
 
@@ -206,42 +205,37 @@ impl Scene<'_> {
             "tick" => self.tick(words[0]),
             "hold" | "disk" | "release" => self.disk(verb, words),
             "hold-apply" | "apply" | "release-apply" => self.state_machine(verb, words),
-            "appended" => self.appended(words),
+            "appended" => {
+                let (term, index) = notation::parse_place(words[1]);
+                self.step(words[0], Input::Appended { term, index });
+            }
             "applied" => {
                 let index = Index(words[1].parse().expect("an index"));
                 self.step(words[0], Input::Applied { index });
             }
             "cut" | "heal" => self.cut(words.first().copied()),
-            "crash" | "restart" => self.power(verb, words),
+            "crash" => self.world.crash(self.at(words[0]), option(words, "survivors", 0)),
+            "restart" => self.world.start(self.at(words[0])),
             "wipe" => {
                 let (node, incarnation) = incarnation_of(words[0]);
                 self.world.wipe(self.world.position(node), incarnation);
             }
-            "compact" => {
-                let at = self.at(words[0]);
-                self.world.compact(at, option(words, "trailing", 0));
-            }
-            "evict" => {
-                let at = self.at(words[0]);
-                self.world.evict(at, option(words, "keep", 0));
-            }
+            "compact" => self.world.compact(self.at(words[0]), option(words, "trailing", 0)),
+            "evict" => self.world.evict(self.at(words[0]), option(words, "keep", 0)),
             "entries" => {
-                let count = usize::try_from(option(words, "count", 9)).expect("small");
-                self.world.read_entries(Some(notation::ends(words[0])), count);
+                self.world.read_entries(Some(notation::ends(words[0])), option(words, "count", 9));
             }
             "snapshot" => {
                 let (from, to) = self.pair(words[0]);
                 self.world.transfer_snapshot(from, to);
             }
-            "snapshot-failed" | "reset" => {
+            "snapshot-failed" => {
                 let (from, to) = notation::ends(words[0]);
-                let failed = verb == "snapshot-failed";
-                let input = if failed {
-                    Input::SnapshotFailed { to }
-                } else {
-                    Input::PeerReset { peer: to }
-                };
-                self.step(&from.to_string(), input);
+                self.world.step(self.world.position(from), Input::SnapshotFailed { to });
+            }
+            "reset" => {
+                let (from, peer) = notation::ends(words[0]);
+                self.world.step(self.world.position(from), Input::PeerReset { peer });
             }
             "detect" => self.world.detect_all(),
             "up" | "down" => {
@@ -256,29 +250,30 @@ impl Scene<'_> {
             "replace" => {
                 let leader = self.world.leader().expect("somebody leads");
                 let replaced = incarnation_of(words[0]);
-                if let Some(Err(error)) = self.world.replace_member(leader, replaced) {
-                    self.world.note(format!("  refused: {error}"));
-                }
+                self.attempt(|world| world.replace_member(leader, replaced));
             }
             "transfer" => {
                 let (from, to) = notation::ends(words[0]);
                 let at = self.world.position(from);
-                if let Some(Err(error)) = self.world.transfer(at, to) {
-                    self.world.note(format!("  refused: {error}"));
-                }
+                self.attempt(|world| world.transfer(at, to));
             }
             "force" => {
                 let voters: Vec<NodeId> =
                     words[1..].iter().map(|word| notation::node(word)).collect();
                 let at = self.at(words[0]);
-                if let Some(Err(error)) = self.world.force(at, &voters) {
-                    self.world.note(format!("  refused: {error}"));
-                }
+                self.attempt(|world| world.force(at, &voters));
             }
             "forget" => self.forget(words),
-            "status" => self.status(),
+            "status" => self.world.states().into_iter().for_each(|line| self.world.note(line)),
             "log" => self.log(words[0]),
             _ => panic!("unknown command {verb}"),
+        }
+    }
+
+    /// Makes a request, and writes its error into the trace if it is refused.
+    fn attempt<T, E: Display>(&mut self, request: impl FnOnce(&mut World) -> Option<Result<T, E>>) {
+        if let Some(Err(error)) = request(self.world) {
+            self.world.note(format!("  refused: {error}"));
         }
     }
 
@@ -292,21 +287,16 @@ impl Scene<'_> {
     }
 
     fn step(&mut self, word: &str, input: Input) {
-        let at = self.at(word);
-        self.world.step(at, input);
+        self.world.step(self.at(word), input);
     }
 
     fn configure(&mut self, verb: &str, words: &[&str]) {
         let target = target(words);
         let leader = self.world.leader().expect("somebody leads");
-        let result = if verb == "stage" {
-            self.world.change_members(leader, &target)
-        } else {
-            self.world.reconfigure(leader, &target)
-        };
-        if let Some(Err(error)) = result {
-            self.world.note(format!("  refused: {error}"));
-        }
+        self.attempt(|world| match verb {
+            "stage" => world.change_members(leader, &target),
+            _ => world.reconfigure(leader, &target),
+        });
     }
 
     fn lead(&mut self, word: &str) {
@@ -323,9 +313,7 @@ impl Scene<'_> {
     fn propose(&mut self, words: &[&str]) {
         let at = self.at(words[0]);
         for text in &words[1..] {
-            if let Some(Err(error)) = self.world.propose(at, text) {
-                self.world.note(format!("  refused: {error}"));
-            }
+            self.attempt(|world| world.propose(at, text));
         }
     }
 
@@ -342,9 +330,7 @@ impl Scene<'_> {
     fn read(&mut self, words: &[&str]) {
         let at = self.at(words[0]);
         let context = words[1].parse().expect("a context");
-        if let Some(Err(error)) = self.world.read(at, context) {
-            self.world.note(format!("  refused: {error}"));
-        }
+        self.attempt(|world| world.read(at, context));
     }
 
     fn messages(&mut self, verb: &str, words: &[&str]) {
@@ -356,17 +342,12 @@ impl Scene<'_> {
                 word => notation::kind(&message.body) == word,
             })
         };
-        let matching: Vec<Message> =
+        let mut matching: Vec<Message> =
             self.world.in_flight.iter().filter(|message| wanted(message)).cloned().collect();
-        let count = option(words, "count", matching.len() as u64);
-        let count = usize::try_from(count).expect("small");
-        let backwards = words.contains(&"last");
-        let order: Vec<Message> = if backwards {
-            matching.into_iter().rev().take(count).collect()
-        } else {
-            matching.into_iter().take(count).collect()
-        };
-        for message in order {
+        if words.contains(&"last") {
+            matching.reverse();
+        }
+        for message in matching.into_iter().take(option(words, "count", usize::MAX)) {
             let position = self.world.in_flight.iter().position(|other| *other == message);
             let position = position.expect("still in flight");
             match verb {
@@ -414,9 +395,7 @@ impl Scene<'_> {
         self.settle();
         while let Some(wake) = self.world.next_wake().filter(|&wake| wake <= end) {
             self.world.now = self.world.now.max(wake);
-            for at in 0..self.world.nodes.len() {
-                self.world.tick(at);
-            }
+            self.world.tick_all();
             self.settle();
         }
         self.world.now = end;
@@ -449,41 +428,17 @@ impl Scene<'_> {
         let at = self.at(words[0]);
         self.world.nodes[at].apply_held = verb != "release-apply";
         match verb {
-            "apply" => {
-                let count = option(words, "count", 1);
-                self.world.apply(at, usize::try_from(count).expect("small"));
-            }
+            "apply" => _ = self.world.apply(at, option(words, "count", 1)),
             "release-apply" => while self.world.apply(at, usize::MAX) > 0 {},
             _ => {}
         }
     }
 
-    fn appended(&mut self, words: &[&str]) {
-        let (term, index) = words[1].split_once('/').expect("term/index");
-        let number = |text: &str| text.parse::<u64>().expect("term/index");
-        let (term, index) = (sunstar_base::Term(number(term)), Index(number(index)));
-        self.step(words[0], Input::Appended { term, index });
-    }
-
     fn cut(&mut self, word: Option<&str>) {
-        let Some(word) = word else { return self.world.cuts.clear() };
-        if word.contains("->") {
-            self.world.cuts.insert(notation::ends(word));
-            return;
-        }
-        let node = notation::node(word);
-        for other in self.world.nodes.iter().map(|other| other.id) {
-            self.world.cuts.extend([(node, other), (other, node)]);
-        }
-    }
-
-    fn power(&mut self, verb: &str, words: &[&str]) {
-        let at = self.at(words[0]);
-        if verb == "restart" {
-            self.world.start(at);
-        } else {
-            let survivors = option(words, "survivors", 0);
-            self.world.crash(at, usize::try_from(survivors).expect("small"));
+        match word {
+            None => self.world.cuts.clear(),
+            Some(link) if link.contains("->") => _ = self.world.cuts.insert(notation::ends(link)),
+            Some(node) => self.world.isolate(self.at(node), true, true),
         }
     }
 
@@ -499,13 +454,6 @@ impl Scene<'_> {
         let at = self.at(words[0]);
         self.world.nodes[at].forget(doubt, Index(from));
         self.world.nodes[at].disk.doubt.take_if(|_| words.contains(&"unnoticed"));
-    }
-
-    fn status(&mut self) {
-        let lines = self.world.states();
-        for line in lines {
-            self.world.note(line);
-        }
     }
 
     fn log(&mut self, word: &str) {
@@ -540,7 +488,7 @@ fn nodes(ids: &str) -> Vec<NodeId> {
     ids.split(',').map(notation::node).collect()
 }
 
-fn option(words: &[&str], name: &str, default: u64) -> u64 {
+fn option<T: FromStr<Err: Debug>>(words: &[&str], name: &str, default: T) -> T {
     let found = words.iter().filter_map(|word| word.split_once('=')).find(|pair| pair.0 == name);
     found.map_or(default, |(_, value)| value.parse().expect("a number"))
 }

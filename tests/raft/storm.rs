@@ -55,9 +55,7 @@ impl Storm {
         if self.climate.begins_blank {
             self.begin_blank();
         }
-        for at in 0..self.world.nodes.len() {
-            self.world.start(at);
-        }
+        self.world.start_all(|_| {});
         for _ in 0..self.climate.steps {
             self.gust();
         }
@@ -166,9 +164,7 @@ impl Storm {
     fn pass_time(&mut self) {
         let span = Micros(self.random.u64(0..self.climate.pause.0));
         self.world.now = self.world.now + span;
-        for at in 0..self.world.nodes.len() {
-            self.world.tick(at);
-        }
+        self.world.tick_all();
     }
 
     fn propose(&mut self) {

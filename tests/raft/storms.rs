@@ -1,6 +1,5 @@
 //! Many storms (`storm`), and how often in them everything happened.
 
-use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 
 use crate::storm::Storm;
@@ -85,9 +84,7 @@ const ONCE_BROKEN: &[u64] = &[8323, 17_982_990_391_864];
 #[test]
 fn what_once_broke_a_law_does_so_no_more() {
     for &seed in ONCE_BROKEN {
-        let mut storm = Storm::new(seed);
-        let passed = panic::catch_unwind(AssertUnwindSafe(|| storm.weather()));
-        passed.unwrap_or_else(|error| raise_alarm(seed, &storm, error));
+        run_or_report(seed, &mut Storm::new(seed));
     }
 }
 
@@ -112,8 +109,7 @@ fn weather_all(storm: fn(u64) -> Storm, must_happen: &[&str]) {
     for seed in seeds {
         let mut storm = storm(seed);
         storm.world.trace = (count == 1).then(Vec::new);
-        let passed = panic::catch_unwind(AssertUnwindSafe(|| storm.weather()));
-        passed.unwrap_or_else(|error| raise_alarm(seed, &storm, error));
+        run_or_report(seed, &mut storm);
         tally.add(&storm.world.laws.tally);
     }
     println!("{count} storms\n{tally}");
@@ -148,7 +144,8 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 /// Says which seed it was, whatever assertion failed; for a seed run alone, what had happened.
-fn raise_alarm(seed: u64, storm: &Storm, error: Box<dyn Any + Send>) -> ! {
+fn run_or_report(seed: u64, storm: &mut Storm) {
+    let Err(error) = panic::catch_unwind(AssertUnwindSafe(|| storm.weather())) else { return };
     let trace = storm.world.trace.iter().flatten();
     trace.for_each(|line| eprintln!("{line}"));
     let next = seed + 1;

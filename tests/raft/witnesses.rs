@@ -22,11 +22,10 @@ impl Reader {
 
     fn with(members: &Configuration, settings: impl Fn(&mut RaftConfig)) -> Self {
         let mut world = World::new(members);
-        for at in 0..world.nodes.len() {
-            settings(&mut world.nodes[at].config);
-            world.nodes[at].read_patience = Some(Micros::from_millis(PATIENCE_MS));
-            world.start(at);
-        }
+        world.start_all(|node| {
+            settings(&mut node.config);
+            node.read_patience = Some(Micros::from_millis(PATIENCE_MS));
+        });
         let mut group = Group { world };
         // With leases nobody votes within an election timeout of its start.
         if group.world.nodes[0].config.lease.is_some() {
@@ -90,8 +89,7 @@ fn after_a_race_only_a_quorum_is_asked() {
 
 #[test]
 fn everybody_is_asked_by_default_and_with_leases() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     for context in 0..3 {
         group.world.read(0, context);
         assert_eq!(group.world.in_flight.len(), 2);

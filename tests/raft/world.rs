@@ -13,7 +13,11 @@ use crate::laws::Laws;
 use crate::node::Node;
 use crate::notation;
 
+/// The result of a change of the members: the position of its entry, or `None` if the node is down.
+type Changed = Option<Result<(Term, Index), ReconfigureError>>;
+
 /// A group of replicas with everything around it.
+#[derive(Default)]
 pub(crate) struct World {
     pub(crate) now: Time,
     /// By node id.
@@ -48,21 +52,8 @@ pub(crate) struct Completion {
 impl World {
     /// A world of nodes that have not started.
     pub(crate) fn new(configuration: &Configuration) -> Self {
-        let nodes: Vec<Node> =
-            configuration.members().map(|id| Node::new(id, configuration)).collect();
-        Self {
-            now: Time(0),
-            nodes,
-            in_flight: Vec::new(),
-            cuts: BTreeSet::new(),
-            completions: Vec::new(),
-            snapshots_wanted: BTreeSet::new(),
-            entries_wanted: Vec::new(),
-            laws: Laws::new(configuration),
-            trace: None,
-            reports_links: true,
-            applying: false,
-        }
+        let nodes = configuration.members().map(|id| Node::new(id, configuration)).collect();
+        Self { nodes, laws: Laws::new(configuration), reports_links: true, ..Self::default() }
     }
 
     /// Adds a node that belongs to no group yet.
@@ -78,6 +69,14 @@ impl World {
     pub(crate) fn start(&mut self, at: usize) {
         let now = self.now;
         self.nodes[at].start(now);
+    }
+
+    /// Starts every node, after `prepare` has changed its settings or its disk.
+    pub(crate) fn start_all(&mut self, prepare: impl Fn(&mut Node)) {
+        for node in &mut self.nodes {
+            prepare(node);
+            node.start(self.now);
+        }
     }
 
     pub(crate) fn crash(&mut self, at: usize, survivors: usize) {
@@ -181,29 +180,17 @@ impl World {
         self.with(at, |raft, _, output| raft.force_configuration(voters, output))
     }
 
-    pub(crate) fn reconfigure(
-        &mut self,
-        at: usize,
-        target: &Configuration,
-    ) -> Option<Result<(Term, Index), ReconfigureError>> {
+    pub(crate) fn reconfigure(&mut self, at: usize, target: &Configuration) -> Changed {
         let wall = WallTime(self.now.0);
         self.with(at, |raft, now, output| raft.reconfigure(now, wall, target, output))
     }
 
-    pub(crate) fn change_members(
-        &mut self,
-        at: usize,
-        target: &Configuration,
-    ) -> Option<Result<(Term, Index), ReconfigureError>> {
+    pub(crate) fn change_members(&mut self, at: usize, target: &Configuration) -> Changed {
         let wall = WallTime(self.now.0);
         self.with(at, |raft, now, output| raft.change_members(now, wall, target, output))
     }
 
-    pub(crate) fn replace_member(
-        &mut self,
-        at: usize,
-        replaced: (NodeId, Incarnation),
-    ) -> Option<Result<(Term, Index), ReconfigureError>> {
+    pub(crate) fn replace_member(&mut self, at: usize, replaced: (NodeId, Incarnation)) -> Changed {
         let wall = WallTime(self.now.0);
         self.with(at, |raft, now, output| raft.replace_member(now, wall, replaced, output))
     }
@@ -305,6 +292,10 @@ impl World {
             let (next, now) = (node.raft.as_ref().map(Raft::deadline), node.clock(self.now));
             assert!(next > Some(now), "{} is woken again and again: {next:?} at {now:?}", node.id);
         }
+    }
+
+    pub(crate) fn tick_all(&mut self) {
+        (0..self.nodes.len()).for_each(|at| self.tick(at));
     }
 
     /// When the next node wants to be woken.

@@ -20,8 +20,7 @@ fn one_leads_and_the_others_follow() {
 /// from leaders and candidates."
 #[test]
 fn followers_issue_no_requests() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.world.step(1, sunstar_raft::Input::Tick);
     assert!(group.take_in_flight().is_empty());
 }
@@ -66,8 +65,7 @@ fn a_stale_request_is_rejected() {
 /// 5.2: "When servers start up, they begin as followers."
 #[test]
 fn servers_begin_as_followers() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.crash(1);
     group.restart(1);
     assert_eq!([1, 2, 3].map(|id| group.role(id)), [RoleKind::Follower; 3]);
@@ -77,8 +75,7 @@ fn servers_begin_as_followers() {
 /// candidate."
 #[test]
 fn whoever_hears_its_leader_remains_a_follower() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.run(60_000);
     assert_eq!((group.role(1), group.term(2), group.term(3)), (RoleKind::Leader, 1, 1));
 }
@@ -87,8 +84,7 @@ fn whoever_hears_its_leader_remains_a_follower() {
 /// followers in order to maintain their authority." Here they are messages of their own kind.
 #[test]
 fn leaders_send_heartbeats_to_all() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.world.now = group.world.now + group.world.nodes[0].config.heartbeat_interval;
     group.world.tick(0);
     let heartbeats = group.take_in_flight();
@@ -101,8 +97,7 @@ fn leaders_send_heartbeats_to_all() {
 /// then it assumes there is no viable leader and begins an election to choose a new leader."
 #[test]
 fn silence_begins_an_election() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.crash(1);
     group.run(5_000);
     assert!(group.term(2) > 1 && [2, 3].iter().any(|&id| group.role(id) == RoleKind::Leader));

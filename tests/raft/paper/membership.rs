@@ -12,8 +12,7 @@ fn changing() -> Group {
 /// 6: "Log entries are replicated to all servers in both configurations."
 #[test]
 fn both_configurations_receive_the_log() {
-    let mut group = changing();
-    group.lead(1);
+    let mut group = changing().led_by(1);
     assert!(group.reconfigure(1, [1, 4, 5]));
     let mut to: Vec<_> = group.take_in_flight().iter().map(|message| message.to.0).collect();
     to.dedup();
@@ -23,8 +22,7 @@ fn both_configurations_receive_the_log() {
 /// 6: "Any server from either configuration may serve as leader."
 #[test]
 fn a_server_of_the_new_configuration_may_lead() {
-    let mut group = changing();
-    group.lead(1);
+    let mut group = changing().led_by(1);
     group.reconfigure(1, [3, 4, 5]);
     group.settle();
     group.run(5_000);
@@ -38,8 +36,7 @@ fn a_server_of_the_new_configuration_may_lead() {
 #[test]
 fn agreement_takes_both_majorities() {
     for silent in [[2, 3], [4, 5]] {
-        let mut group = changing();
-        group.lead(1);
+        let mut group = changing().led_by(1);
         group.reconfigure(1, [1, 4, 5]);
         let lost = |message: &Message| {
             let ends = [message.from.0, message.to.0];
@@ -57,8 +54,7 @@ fn agreement_takes_both_majorities() {
 /// whether the entry is committed)."
 #[test]
 fn the_latest_configuration_in_the_log_counts() {
-    let mut group = changing();
-    group.lead(1);
+    let mut group = changing().led_by(1);
     group.reconfigure(1, [1, 4, 5]);
     assert!(group.raft(1).configuration().is_joint());
     while group.raft(2).last_index().0 < 2 {
@@ -71,8 +67,7 @@ fn the_latest_configuration_in_the_log_counts() {
 /// configuration change, in which the new servers join the cluster as non-voting members".
 #[test]
 fn new_servers_catch_up_before_they_vote() {
-    let mut group = changing();
-    group.lead(1);
+    let mut group = changing().led_by(1);
     let at = group.at(1);
     let target = Configuration::new([1, 4, 5].map(NodeId));
     assert!(group.world.change_members(at, &target).is_some_and(|result| result.is_ok()));
@@ -89,8 +84,7 @@ fn new_servers_catch_up_before_they_vote() {
 /// itself in majorities."
 #[test]
 fn a_leader_outside_the_configuration_steps_down_when_that_is_committed() {
-    let mut group = changing();
-    group.lead(1);
+    let mut group = changing().led_by(1);
     group.reconfigure(1, [2, 3, 4]);
     let later = |message: &Message| message.from.0 == 1 && message.to.0 != 2;
     while group.raft(1).configuration().is_joint() {

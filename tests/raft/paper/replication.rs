@@ -8,8 +8,7 @@ use crate::group::{Group, acknowledged, append};
 /// in parallel to each of the other servers to replicate the entry."
 #[test]
 fn a_command_is_appended_and_sent_to_all() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     assert!(group.propose(1, "x"));
     assert_eq!(group.log(1), [1, 1]);
     let to: Vec<_> = group.take_in_flight().iter().map(|message| message.to.0).collect();
@@ -20,8 +19,7 @@ fn a_command_is_appended_and_sent_to_all() {
 /// machine and returns the result of that execution to the client."
 #[test]
 fn the_leader_applies_what_a_majority_has() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.propose(1, "x");
     assert_eq!(group.applied(1), 1);
     group.settle_but(|message| message.to.0 == 3);
@@ -33,8 +31,7 @@ fn the_leader_applies_what_a_majority_has() {
 /// eventually store all log entries."
 #[test]
 fn the_leader_retries_until_all_have_everything() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.isolate(3);
     (0..3).for_each(|_| _ = group.propose(1, "x"));
     group.run(30_000);
@@ -49,8 +46,7 @@ fn the_leader_retries_until_all_have_everything() {
 /// entries created by previous leaders."
 #[test]
 fn an_entry_commits_with_all_before_it() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.propose(1, "left behind");
     group.take_in_flight();
     group.crash(1);
@@ -65,8 +61,7 @@ fn an_entry_commits_with_all_before_it() {
 /// local state machine (in log order)."
 #[test]
 fn followers_learn_what_is_committed_and_apply_it() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.propose(1, "x");
     group.settle();
     group.run(500);
@@ -147,12 +142,8 @@ fn a_rejection_goes_back_a_whole_term() {
     let mut group = Group::of(3);
     let entries = [&[1, 1][..], &[2; 20]].concat();
     for (id, log) in [(1, &[1, 1, 1][..]), (2, &entries), (3, &[1, 1, 1])] {
-        group.send(
-            if id == 1 { 3 } else { 1 },
-            id,
-            *log.last().expect("not empty"),
-            append((0, 0), log, 0),
-        );
+        let last = *log.last().expect("not empty");
+        group.send(if id == 1 { 3 } else { 1 }, id, last, append((0, 0), log, 0));
     }
     group.send(2, 1, 2, MessageBody::VoteResponse { granted: false });
     group.campaign(1);
@@ -169,8 +160,7 @@ fn a_rejection_goes_back_a_whole_term() {
 /// Property)."
 #[test]
 fn a_leader_only_appends() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.propose(1, "x");
     let before = group.log(1);
     group.send(2, 1, 1, append((0, 0), &[1], 9));

@@ -44,8 +44,7 @@ fn entries_of_earlier_terms_commit_indirectly() {
 /// it will fail. […] if the crashed server restarts, then the RPC will complete successfully."
 #[test]
 fn a_restarted_follower_catches_up() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.crash(3);
     group.propose(1, "x");
     group.run(3_000);

@@ -8,8 +8,7 @@ use crate::group::{Group, append};
 /// 7: "each server takes snapshots independently, covering just the committed entries in its log."
 #[test]
 fn a_snapshot_covers_committed_entries_only() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.propose(1, "x");
     group.compact(1);
     assert_eq!(group.raft(1).first_index().0, 2, "entry 2 is not committed yet");
@@ -22,8 +21,7 @@ fn a_snapshot_covers_committed_entries_only() {
 /// the leader has already discarded the next log entry that it needs to send to a follower."
 #[test]
 fn a_follower_whose_next_entry_is_discarded_gets_a_snapshot() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.isolate(3);
     (0..5).for_each(|_| _ = group.propose(1, "x"));
     group.run(500);
@@ -43,8 +41,7 @@ fn a_follower_whose_next_entry_is_discarded_gets_a_snapshot() {
 /// includes the latest configuration in the log as of last included index."
 #[test]
 fn a_snapshot_holds_index_term_and_configuration() {
-    let mut group = Group::with(2, 1, |config| config.check_quorum = false);
-    group.lead(1);
+    let mut group = Group::with(2, 1, |config| config.check_quorum = false).led_by(1);
     group.reconfigure(1, [1, 2, 3]);
     group.settle();
     group.compact(1);
@@ -62,8 +59,7 @@ fn a_snapshot_holds_index_term_and_configuration() {
 /// and must be retained."
 #[test]
 fn entries_after_a_snapshot_are_retained() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     (0..3).for_each(|_| _ = group.propose(1, "x"));
     group.settle_but(|message| matches!(message.body, MessageBody::AppendResponse { .. }));
     // Node 2 has all four entries and knows the first to be committed; the leader learns of one
@@ -84,8 +80,7 @@ fn entries_after_a_snapshot_are_retained() {
 /// 8: "each leader [has to] commit a blank no-op entry into the log at the start of its term."
 #[test]
 fn a_leader_begins_with_an_empty_entry() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.lead(2);
     assert_eq!((group.log(3), group.commit(2)), (vec![1, 2], 2));
 }
@@ -95,8 +90,7 @@ fn a_leader_begins_with_an_empty_entry() {
 /// before responding to read-only requests."
 #[test]
 fn a_read_takes_an_exchange_with_a_majority() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     let at = group.at(1);
     assert!(group.world.read(at, 7).is_some_and(|result| result.is_ok()));
     assert!(group.world.nodes[at].reads.is_empty(), "nobody has answered");
@@ -108,8 +102,7 @@ fn a_read_takes_an_exchange_with_a_majority() {
 /// The same for one that was deposed and does not know: its read is never confirmed.
 #[test]
 fn a_deposed_leader_confirms_no_read() {
-    let mut group = Group::of(3);
-    group.lead(1);
+    let mut group = Group::of(3).led_by(1);
     group.isolate(1);
     group.lead(2);
     let at = group.at(1);
