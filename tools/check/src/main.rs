@@ -115,8 +115,11 @@ fn judge(arguments: &Arguments) -> Result<bool, String> {
         return Ok(judgement.is_clean());
     }
     let verdict = check(inputs)?;
-    verdict.print(arguments.output);
-    Ok(verdict.is_clean())
+    match arguments.output {
+        Output::Text => verdict.print_text(),
+        Output::Json => println!("{}", serde_json::to_string(&verdict).expect("numbers and text")),
+    }
+    Ok(verdict.ok)
 }
 
 fn write_transactions(
@@ -173,12 +176,13 @@ fn check(inputs: impl Iterator<Item = Result<Input, String>>) -> Result<Verdict,
     let records = read(inputs)?;
     let read_s = watch.lap();
     let keys = RecordsByKey::from_records(&records);
-    let findings: Vec<(Finding, f64)> =
-        CHECKS.iter().map(|check| (check(&keys), watch.lap())).collect();
+    let checks: Vec<_> =
+        CHECKS.iter().map(|check| ReportedCheck::new(&check(&keys), watch.lap())).collect();
     let count = |is_so: fn(&Record) -> bool| records.iter().filter(|record| is_so(record)).count();
     let clients =
         records.iter().map(|record| record.client).collect::<std::collections::BTreeSet<_>>();
     Ok(Verdict {
+        ok: checks.iter().all(|check| check.ok),
         commands: records.len(),
         keys: keys.len(),
         clients: clients.len(),
@@ -186,7 +190,7 @@ fn check(inputs: impl Iterator<Item = Result<Input, String>>) -> Result<Verdict,
         open: count(Record::is_open),
         read_s,
         total_s: watch.total(),
-        findings,
+        checks,
     })
 }
 
@@ -209,95 +213,61 @@ fn read(inputs: impl Iterator<Item = Result<Input, String>>) -> Result<Vec<Recor
 }
 
 /// What was read and what was found.
-struct Verdict {
-    commands: usize,
-    keys: usize,
-    clients: usize,
-    answered: usize,
-    open: usize,
-    read_s: f64,
-    total_s: f64,
-    /// Each with the seconds it took.
-    findings: Vec<(Finding, f64)>,
-}
-
-/// The verdict as JSON.
 #[derive(Serialize)]
-struct Report<'a> {
+struct Verdict {
     ok: bool,
     commands: usize,
     keys: usize,
     clients: usize,
     answered: usize,
-    unknown_writes: usize,
+    #[serde(rename = "unknown_writes")]
+    open: usize,
     read_s: f64,
     total_s: f64,
-    checks: Vec<ReportedCheck<'a>>,
+    checks: Vec<ReportedCheck>,
 }
 
 #[derive(Serialize)]
-struct ReportedCheck<'a> {
-    check: &'a str,
+struct ReportedCheck {
+    check: &'static str,
     ok: bool,
     seconds: f64,
     checked: u64,
     undecided: u64,
     unfinished_keys: Vec<String>,
     contradictions: Vec<String>,
+    #[serde(skip)]
+    text: String,
+}
+
+impl ReportedCheck {
+    fn new(finding: &Finding, seconds: f64) -> Self {
+        let unfinished = finding.unfinished_keys.iter().map(|key| key.escape_ascii().to_string());
+        Self {
+            check: finding.name,
+            ok: finding.is_clean(),
+            seconds,
+            checked: finding.checked,
+            undecided: finding.unchecked,
+            unfinished_keys: unfinished.collect(),
+            contradictions: finding.contradictions.iter().map(ToString::to_string).collect(),
+            text: finding.to_string(),
+        }
+    }
 }
 
 impl Verdict {
-    fn is_clean(&self) -> bool {
-        self.findings.iter().all(|(finding, _)| finding.is_clean())
-    }
-
-    fn print(&self, output: Output) {
-        match output {
-            Output::Text => self.print_text(),
-            Output::Json => {
-                println!("{}", serde_json::to_string(&self.report()).expect("numbers and text"));
-            }
-        }
-    }
-
     fn print_text(&self) {
         let Self { commands, keys, clients, answered, open, read_s, total_s, .. } = self;
         println!("{commands} commands of {clients} clients on {keys} keys, read in {read_s:.2} s");
         println!("{answered} answered, {open} writes of unknown outcome");
-        for (finding, seconds) in &self.findings {
-            println!("{seconds:>6.2} s  {finding}");
+        for ReportedCheck { text, seconds, .. } in &self.checks {
+            println!("{seconds:>6.2} s  {text}");
         }
-        if self.is_clean() {
+        if self.ok {
             println!("linearizable: checked in {total_s:.2} s");
         } else {
             println!("NOT shown to be linearizable, in {total_s:.2} s");
-        }
-    }
-
-    fn report(&self) -> Report<'_> {
-        let checks = self.findings.iter().map(|(finding, seconds)| ReportedCheck {
-            check: finding.name,
-            ok: finding.is_clean(),
-            seconds: *seconds,
-            checked: finding.checked,
-            undecided: finding.unchecked,
-            unfinished_keys: finding
-                .unfinished_keys
-                .iter()
-                .map(|key| key.escape_ascii().to_string())
-                .collect(),
-            contradictions: finding.contradictions.iter().map(ToString::to_string).collect(),
-        });
-        Report {
-            ok: self.is_clean(),
-            commands: self.commands,
-            keys: self.keys,
-            clients: self.clients,
-            answered: self.answered,
-            unknown_writes: self.open,
-            read_s: self.read_s,
-            total_s: self.total_s,
-            checks: checks.collect(),
         }
     }
 }
@@ -323,12 +293,12 @@ mod tests {
 
     #[test]
     fn one_command_is_fine_and_a_stale_read_in_another_file_is_found() {
-        assert!(checked(&[&format!("{HEADER}{PUT}\n")]).expect("readable").is_clean());
+        assert!(checked(&[&format!("{HEADER}{PUT}\n")]).expect("readable").ok);
         let verdict = checked(&[&format!("{HEADER}{PUT}\n"), &format!("{HEADER}{STALE}\n")])
             .expect("readable");
-        assert!(!verdict.is_clean());
+        assert!(!verdict.ok);
         assert_eq!((verdict.commands, verdict.clients, verdict.keys), (2, 2, 1));
-        let report = serde_json::to_string(&verdict.report()).expect("JSON");
+        let report = serde_json::to_string(&verdict).expect("JSON");
         assert!(report.starts_with("{\"ok\":false,\"commands\":2"), "{report}");
     }
 

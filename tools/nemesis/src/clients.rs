@@ -18,7 +18,7 @@ use sunstar_client::core::Core;
 use sunstar_client::{Command, Options, Outcome};
 use sunstar_history::{Begun, Writer};
 
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, at};
 use crate::workload::{self, Workload};
 
 /// What load to make.
@@ -36,17 +36,25 @@ pub(crate) struct Plan {
 /// The clients' thread.
 #[derive(Debug)]
 pub(crate) struct Clients {
-    stop: Arc<AtomicBool>,
-    abandon: Arc<AtomicBool>,
-    answered: Arc<AtomicU64>,
-    thread: JoinHandle<Result<Told, Trouble>>,
+    shared: Arc<Shared>,
+    thread: JoinHandle<Result<Told>>,
+}
+
+/// The state that the clients' thread shares with its owner.
+#[derive(Debug, Default)]
+struct Shared {
+    /// Ask nothing more, but wait for answers and read all keys.
+    stop: AtomicBool,
+    /// Not even that.
+    abandon: AtomicBool,
+    answered: AtomicU64,
 }
 
 /// What the clients were told, in numbers.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub(crate) struct Told {
     /// Keys that were read at last.
-    pub(crate) keys: u64,
+    pub(crate) keys_read: u64,
     pub(crate) answered: u64,
     pub(crate) rejected: u64,
     pub(crate) unknown: u64,
@@ -57,26 +65,22 @@ impl Clients {
     ///
     /// # Errors
     /// If the history cannot be made.
-    pub(crate) fn start(plan: Plan) -> Result<Self, Trouble> {
-        let stop = Arc::new(AtomicBool::new(false));
-        let answered = Arc::new(AtomicU64::new(0));
-        let path = plan.history.clone();
-        let file = File::create(&path).map_err(at("create", &path))?;
-        let abandon = Arc::new(AtomicBool::new(false));
-        let (stopped, abandoned) = (Arc::clone(&stop), Arc::clone(&abandon));
-        let count = Arc::clone(&answered);
+    pub(crate) fn start(plan: Plan) -> Result<Self> {
+        let file = File::create(&plan.history).map_err(at("create", &plan.history))?;
+        let shared = Arc::<Shared>::default();
+        let for_engine = Arc::clone(&shared);
         let run = move || {
-            let engine = Engine::new(&plan, BufWriter::new(file), stopped, abandoned, count);
-            engine.and_then(Engine::run).map_err(at("write the history", &path))
+            let engine = Engine::new(&plan, BufWriter::new(file), for_engine);
+            engine.and_then(Engine::run).map_err(at("write the history", &plan.history))
         };
         let thread = std::thread::Builder::new().name("clients".into()).spawn(run);
         let thread = thread.map_err(at("start a thread of", Path::new("clients")))?;
-        Ok(Self { stop, abandon, answered, thread })
+        Ok(Self { shared, thread })
     }
 
     /// Commands answered up to now.
     pub(crate) fn answered(&self) -> u64 {
-        self.answered.load(Ordering::Relaxed)
+        self.shared.answered.load(Ordering::Relaxed)
     }
 
     /// Has them ask nothing more, waits for what they asked, and reads every key.
@@ -86,8 +90,8 @@ impl Clients {
     ///
     /// # Panics
     /// If the thread did.
-    pub(crate) fn finish(self) -> Result<Told, Trouble> {
-        self.stop.store(true, Ordering::Relaxed);
+    pub(crate) fn finish(self) -> Result<Told> {
+        self.shared.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the clients' thread ended by itself")
     }
 
@@ -95,8 +99,8 @@ impl Clients {
     ///
     /// # Errors
     /// If the history could not be written.
-    pub(crate) fn abandon(self) -> Result<Told, Trouble> {
-        self.abandon.store(true, Ordering::Relaxed);
+    pub(crate) fn abandon(self) -> Result<Told> {
+        self.shared.abandon.store(true, Ordering::Relaxed);
         self.finish()
     }
 }
@@ -112,11 +116,7 @@ struct Client {
 #[derive(Debug)]
 struct Engine {
     rate: u64,
-    /// Ask nothing more, but wait for answers and read all keys.
-    stop: Arc<AtomicBool>,
-    /// Not even that.
-    abandon: Arc<AtomicBool>,
-    answered: Arc<AtomicU64>,
+    shared: Arc<Shared>,
     sockets: Sockets,
     desk: Desk,
     workload: Workload,
@@ -158,13 +158,7 @@ const READS_OUTSTANDING_MAX: usize = 64;
 const NAP_MAX: Micros = Micros::from_millis(20);
 
 impl Engine {
-    fn new(
-        plan: &Plan,
-        file: BufWriter<File>,
-        stop: Arc<AtomicBool>,
-        abandon: Arc<AtomicBool>,
-        answered: Arc<AtomicU64>,
-    ) -> std::io::Result<Self> {
+    fn new(plan: &Plan, file: BufWriter<File>, shared: Arc<Shared>) -> std::io::Result<Self> {
         let client = |number: usize| {
             let seed = plan.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
             let options = if number.is_multiple_of(2) { patient() } else { impatient() };
@@ -173,9 +167,7 @@ impl Engine {
         };
         Ok(Self {
             rate: plan.rate,
-            stop,
-            abandon,
-            answered,
+            shared,
             sockets: Sockets::new()?,
             desk: Desk {
                 clock: Clock::new(),
@@ -192,7 +184,7 @@ impl Engine {
     }
 
     fn run(mut self) -> std::io::Result<Told> {
-        while !self.stop.load(Ordering::Relaxed) {
+        while !self.shared.stop.load(Ordering::Relaxed) {
             self.ask();
             self.turn()?;
         }
@@ -227,8 +219,8 @@ impl Engine {
         if self.is_abandoned() {
             return Ok(());
         }
-        self.told.keys = self.workload.keys();
-        for key in 0..self.told.keys {
+        self.told.keys_read = self.workload.keys();
+        for key in 0..self.told.keys_read {
             // Patient clients read.
             let number = usize::try_from(key).expect("few") % CLIENTS / 2 * 2;
             while self.desk.clients[number].outstanding >= READS_OUTSTANDING_MAX {
@@ -247,7 +239,7 @@ impl Engine {
     }
 
     fn is_abandoned(&self) -> bool {
-        self.abandon.load(Ordering::Relaxed)
+        self.shared.abandon.load(Ordering::Relaxed)
     }
 
     /// Sends, waits until something happens or for a moment, and takes answers.
@@ -286,7 +278,7 @@ impl Engine {
                 self.writer.write(&completion.record(begun, now))?;
             }
         }
-        self.answered.store(self.told.answered, Ordering::Relaxed);
+        self.shared.answered.store(self.told.answered, Ordering::Relaxed);
         Ok(())
     }
 }

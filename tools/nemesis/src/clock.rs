@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use sunstar_disks::programs::faketime_library;
 
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, at};
 
 /// The clocks of one node.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl NodeClock {
     ///
     /// # Errors
     /// If libfaketime is missing.
-    pub(crate) fn make(room: &Path, name: &str) -> Result<Self, Trouble> {
+    pub(crate) fn make(room: &Path, name: &str) -> Result<Self> {
         let file = room.join(format!("{name}.clock"));
         let clock = Self { library: faketime_library()?, file, rate_percent: 100 };
         clock.jump(0)?;
@@ -37,7 +37,7 @@ impl NodeClock {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub(crate) fn jump(&self, seconds: i64) -> Result<(), Trouble> {
+    pub(crate) fn jump(&self, seconds: i64) -> Result<()> {
         std::fs::write(&self.file, format!("{seconds:+}s\n")).map_err(at("write", &self.file))
     }
 

@@ -14,8 +14,8 @@ use crate::network::Networks;
 use crate::node::{self, Node, admin_address, client_address, name};
 use crate::pace::Pace;
 use crate::throttle::Throttles;
-use crate::trouble::Trouble;
-use crate::wire::{Quality, Wire};
+use crate::trouble::Result;
+use crate::wire::Wire;
 
 /// What cluster to build.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Shape {
 /// A cluster; taken down when dropped, in the order of the fields.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    wires: Vec<Wire>,
+    pub(crate) wires: Vec<Wire>,
     /// Those that are, or may come to be, nodes of the cluster, by position.
     nodes: BTreeMap<usize, Node>,
     /// None: nobody asked for slow disks.
@@ -51,7 +51,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the system refuses, or a fault cannot be done on this machine.
-    pub(crate) fn build(shape: &Shape, prefix: &str, room: &Path) -> Result<Self, Trouble> {
+    pub(crate) fn build(shape: &Shape, prefix: &str, room: &Path) -> Result<Self> {
         let wants = |kinds: &[Kind]| shape.kinds.iter().any(|kind| kinds.contains(kind));
         let throttles = wants(&[Kind::SlowDisk]).then(|| Throttles::make(prefix));
         let mut cluster = Self {
@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     /// A further machine, on which nothing runs. Its node is one of the first, or joins `through` another.
-    fn add(&mut self, position: usize, through: Option<usize>) -> Result<(), Trouble> {
+    fn add(&mut self, position: usize, through: Option<usize>) -> Result<()> {
         let called = name(position);
         self.networks.add(position)?;
         if let Some(throttles) = &mut self.throttles {
@@ -90,7 +90,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn add_joining(&mut self, position: usize, through: usize) -> Result<(), Trouble> {
+    pub(crate) fn add_joining(&mut self, position: usize, through: usize) -> Result<()> {
         self.add(position, Some(through))?;
         self.start_node(position)
     }
@@ -99,7 +99,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If it does not end well.
-    pub(crate) fn dismiss(&mut self, position: usize, pace: &Pace) -> Result<(), Trouble> {
+    pub(crate) fn dismiss(&mut self, position: usize, pace: &Pace) -> Result<()> {
         self.node(position).ask_to_stop()?;
         let has_stopped = || self.nodes.get_mut(&position).expect("it is there").has_stopped();
         pace.wait_for("a node ends that was removed", STOPPED_MAX, has_stopped)?;
@@ -112,30 +112,29 @@ impl Cluster {
     ///
     /// # Errors
     /// If they do not.
-    pub(crate) fn start(&mut self, pace: &Pace) -> Result<(), Trouble> {
+    pub(crate) fn start(&mut self, pace: &Pace) -> Result<()> {
         self.positions().into_iter().try_for_each(|position| self.start_node(position))?;
-        self.await_ready(pace).map(drop)
+        self.await_ready(pace)
     }
 
     /// Waits until all nodes say that they serve.
     ///
     /// # Errors
     /// If they do not, or one has ended by itself.
-    pub(crate) fn await_ready(&mut self, pace: &Pace) -> Result<Duration, Trouble> {
+    pub(crate) fn await_ready(&mut self, pace: &Pace) -> Result<()> {
         let positions = self.positions();
-        let (taken, ()) = pace.wait_for("all nodes are ready", READY_MAX, || {
+        pace.wait_for("all nodes are ready", READY_MAX, || {
             self.check_alive()?;
             let answers = self.control.status(&positions, false)?;
             Ok(answers.iter().all(|answer| answer.ready).then_some(()))
-        })?;
-        Ok(taken)
+        })
     }
 
     /// Starts the process of a node.
     ///
     /// # Errors
     /// If it cannot be started.
-    pub(crate) fn start_node(&mut self, position: usize) -> Result<(), Trouble> {
+    pub(crate) fn start_node(&mut self, position: usize) -> Result<()> {
         let pid = self.node(position).start()?;
         match &self.throttles {
             Some(throttles) => throttles.take_in(position, pid),
@@ -160,29 +159,8 @@ impl Cluster {
     ///
     /// # Errors
     /// If nftables refuses.
-    pub(crate) fn cut(&self, cut: &Cut) -> Result<(), Trouble> {
+    pub(crate) fn cut(&self, cut: &Cut) -> Result<()> {
         self.networks.apply(cut)
-    }
-
-    /// Puts a bad wire before a node.
-    ///
-    /// # Errors
-    /// If the kernel refuses.
-    pub(crate) fn lay_wire(
-        &mut self,
-        position: usize,
-        quality: Quality,
-        seed: u64,
-        pace: &Pace,
-    ) -> Result<(), Trouble> {
-        let wire = Wire::lay(position, quality, seed, pace)?;
-        self.wires.push(wire);
-        Ok(())
-    }
-
-    /// Takes all bad wires out.
-    pub(crate) fn take_out_wires(&mut self) {
-        self.wires.clear();
     }
 
     /// Lets the disk of a node do so many requests a second; `None`: as many as it can.
@@ -192,7 +170,7 @@ impl Cluster {
     ///
     /// # Panics
     /// If nobody asked for slow disks.
-    pub(crate) fn throttle(&self, position: usize, requests: Option<u32>) -> Result<(), Trouble> {
+    pub(crate) fn throttle(&self, position: usize, requests: Option<u32>) -> Result<()> {
         let throttles = self.throttles.as_ref().expect("made for this kind of fault");
         throttles.limit(position, self.nodes[&position].disk.device(), requests)
     }
@@ -201,7 +179,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If one has.
-    pub(crate) fn check_alive(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn check_alive(&mut self) -> Result<()> {
         self.nodes.values_mut().try_for_each(Node::check_alive)
     }
 
@@ -218,7 +196,7 @@ impl Cluster {
     }
 }
 
-const STOPPED_MAX: Duration = Duration::from_secs(30);
+pub(crate) const STOPPED_MAX: Duration = Duration::from_secs(30);
 
 /// A start reads its log first.
 const READY_MAX: Duration = Duration::from_mins(2);

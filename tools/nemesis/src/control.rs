@@ -10,8 +10,8 @@ use sunstar_testbed::status::{CoreStatus, GroupStatus, NodeStatus};
 use sunstar_testbed::{Ctl, Process};
 
 use crate::map::Map;
-use crate::node::{admin_address, name};
-use crate::trouble::{Trouble, at};
+use crate::node::admin_address;
+use crate::trouble::{Result, Trouble, at};
 
 /// The program, with what it is asked for.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ impl Control {
     ///
     /// # Errors
     /// If the program fails.
-    pub(crate) fn status(&self, nodes: &[usize], hash: bool) -> Result<Vec<NodeAnswer>, Trouble> {
+    pub(crate) fn status(&self, nodes: &[usize], hash: bool) -> Result<Vec<NodeAnswer>> {
         let mut words = vec!["status", "--output=json"];
         words.extend(hash.then_some("--hash"));
         let said = self.run(&words, nodes)?;
@@ -83,7 +83,7 @@ impl Control {
     ///
     /// # Errors
     /// If the program fails.
-    pub(crate) fn map(&self, nodes: &[usize], epoch: Option<u64>) -> Result<Option<Map>, Trouble> {
+    pub(crate) fn map(&self, nodes: &[usize], epoch: Option<u64>) -> Result<Option<Map>> {
         let epoch = epoch.map(|epoch| format!("--epoch={epoch}"));
         let mut words = vec!["groups", "--output=json"];
         words.extend(epoch.as_deref());
@@ -96,24 +96,11 @@ impl Control {
             .map_err(|error| Trouble::broken(format!("ctl groups: {error}: {}", said.text)))
     }
 
-    /// Whether all is as it should be, and if not, what is not.
-    ///
-    /// # Errors
-    /// If the program cannot be run.
-    pub(crate) fn health(&self, nodes: &[usize]) -> Result<Said, Trouble> {
-        self.run(&["health", "--output=json"], nodes)
-    }
-
     /// Begins to ask what may take long; the answer goes to `said`.
     ///
     /// # Errors
     /// If the program cannot be run.
-    pub(crate) fn begin(
-        &self,
-        words: &[String],
-        nodes: &[usize],
-        said: File,
-    ) -> Result<Process, Trouble> {
+    pub(crate) fn begin(&self, words: &[String], nodes: &[usize], said: File) -> Result<Process> {
         let mut command = self.ctl(nodes).json_command(words);
         command.stdin(Stdio::null()).stdout(said).stderr(Stdio::null());
         Process::spawn(&mut command).map_err(at("run", &self.server))
@@ -128,45 +115,19 @@ impl Control {
         group: u32,
         voters: &[u64],
         asked: usize,
-        patience: Patience,
-    ) -> Result<Said, Trouble> {
+        wait_flag: &str,
+    ) -> Result<Said> {
         let voters: Vec<_> = voters.iter().map(|voter| format!("n{voter}")).collect();
         let (group, voters) = (format!("g{group}"), voters.join(","));
-        self.run(&["group", "set", &group, &voters, &patience.argument()], &[asked])
-    }
-
-    /// Hands the leadership of a group to a node, asking that node.
-    ///
-    /// # Errors
-    /// If the program cannot be run.
-    pub(crate) fn transfer(
-        &self,
-        group: u32,
-        node: usize,
-        patience: Patience,
-    ) -> Result<Said, Trouble> {
-        let group = format!("g{group}");
-        self.run(&["group", "transfer", &group, &name(node), &patience.argument()], &[node])
-    }
-
-    /// Lets a node in that lost its disk, asking another.
-    ///
-    /// # Errors
-    /// If the program cannot be run.
-    pub(crate) fn replace(
-        &self,
-        node: usize,
-        asked: usize,
-        patience: Patience,
-    ) -> Result<Said, Trouble> {
-        self.run(&["member", "replace", &name(node), &patience.argument()], &[asked])
+        self.run(&["group", "set", &group, &voters, wait_flag], &[asked])
     }
 
     fn ctl(&self, nodes: &[usize]) -> Ctl {
         Ctl::new(&self.server, nodes.iter().copied().map(admin_address))
     }
 
-    fn run(&self, words: &[&str], nodes: &[usize]) -> Result<Said, Trouble> {
+    /// Runs `sunstar ctl` with `words` against `nodes`. Fails only if the program cannot be run.
+    pub(crate) fn run(&self, words: &[&str], nodes: &[usize]) -> Result<Said> {
         let output = self.ctl(nodes).command(words).output();
         let output = output.map_err(at("run", &self.server))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -183,24 +144,6 @@ pub(crate) struct Said {
     pub(crate) text: String,
     /// Why not.
     pub(crate) complaint: String,
-}
-
-/// How long it may take.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Patience {
-    /// It is enough that it has begun.
-    None,
-    /// So many seconds.
-    Seconds(u32),
-}
-
-impl Patience {
-    fn argument(self) -> String {
-        match self {
-            Self::None => "--no-wait".to_owned(),
-            Self::Seconds(seconds) => format!("--timeout={seconds}"),
-        }
-    }
 }
 
 /// By group: which node has a replica, and how that is. Not the further lanes of those with several leaders: they

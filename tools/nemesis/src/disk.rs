@@ -4,18 +4,14 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
-use sunstar_disks::create_image;
-use sunstar_disks::filesystem::{self, Mounted};
-use sunstar_disks::loop_device::LoopDevice;
+use sunstar_disks::filesystem::Mounted;
 
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, at};
 
 /// A node's disk.
 #[derive(Debug)]
 pub(crate) struct Disk {
     mounted: Mounted,
-    /// Its device, as `/dev/loopN`.
-    device: PathBuf,
 }
 
 /// Some segments and snapshots fit.
@@ -26,14 +22,9 @@ impl Disk {
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn make(room: &Path, name: &str) -> Result<Self, Trouble> {
+    pub(crate) fn make(room: &Path, name: &str) -> Result<Self> {
         let image = room.join(format!("{name}.image"));
-        create_image(&image, IMAGE_BYTES)?;
-        let device = LoopDevice::attach(&image)?;
-        filesystem::format(&device)?;
-        let path = device.path().to_owned();
-        let mounted = Mounted::mount(device, &room.join(name))?;
-        Ok(Self { mounted, device: path })
+        Ok(Self { mounted: Mounted::create(&image, IMAGE_BYTES, &room.join(name))? })
     }
 
     /// The data directory of its node.
@@ -43,14 +34,14 @@ impl Disk {
 
     /// Its device.
     pub(crate) fn device(&self) -> &Path {
-        &self.device
+        self.mounted.device()
     }
 
     /// Everything on it is gone.
     ///
     /// # Errors
     /// If the system refuses. The node must not run.
-    pub(crate) fn wipe(&self) -> Result<(), Trouble> {
+    pub(crate) fn wipe(&self) -> Result<()> {
         let data = self.data();
         std::fs::remove_dir_all(&data).map_err(at("remove", &data))
     }
@@ -59,7 +50,7 @@ impl Disk {
     ///
     /// # Errors
     /// If not even a name can be written.
-    pub(crate) fn fill(&self) -> Result<(), Trouble> {
+    pub(crate) fn fill(&self) -> Result<()> {
         let path = self.ballast();
         let mut options = File::options();
         let file = options.write(true).create(true).truncate(false).open(&path);
@@ -80,7 +71,7 @@ impl Disk {
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn empty(&self) -> Result<(), Trouble> {
+    pub(crate) fn empty(&self) -> Result<()> {
         let path = self.ballast();
         std::fs::remove_file(&path).map_err(at("remove", &path))
     }

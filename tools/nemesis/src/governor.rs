@@ -30,7 +30,7 @@ use crate::owners::Epochs;
 use crate::pace::Pace;
 use crate::report::Changes;
 use crate::schedule::{Change, Known};
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, Trouble, at};
 use crate::wish::Wish;
 
 /// Who sees to the changes.
@@ -116,15 +116,13 @@ impl Governor {
     ///
     /// # Errors
     /// If they do not.
-    pub(crate) fn look(&mut self, cluster: &mut Cluster, pace: &Pace) -> Result<Known, Trouble> {
+    pub(crate) fn look(&mut self, cluster: &mut Cluster, pace: &Pace) -> Result<Known> {
         let positions = cluster.positions();
-        let (_, map) = pace.wait_for("the shard master answers", ANSWERED_MAX, || {
+        let map = pace.wait_for("the shard master answers", ANSWERED_MAX, || {
             cluster.check_alive()?;
             self.note_epochs(cluster, &positions)
         })?;
-        let departing = self.departing();
-        let mut nodes = positions;
-        nodes.retain(|node| !cluster.node(*node).is_joining() && !departing.contains(node));
+        let nodes = self.members(cluster);
         let is_host = |position: &usize| {
             let node = *position as u64 + 1;
             let wish = Wish::DrainNode(*position);
@@ -143,7 +141,7 @@ impl Governor {
     }
 
     /// Asks for the newest map, and all between that and what is known.
-    fn note_epochs(&mut self, cluster: &Cluster, nodes: &[usize]) -> Result<Option<Map>, Trouble> {
+    fn note_epochs(&mut self, cluster: &Cluster, nodes: &[usize]) -> Result<Option<Map>> {
         let Some(map) = cluster.control.map(nodes, None)? else { return Ok(None) };
         for epoch in self.epochs.known() + 1..map.epoch {
             let Some(former) = cluster.control.map(nodes, Some(epoch))? else { return Ok(None) };
@@ -163,7 +161,7 @@ impl Governor {
         known: &Known,
         cluster: &mut Cluster,
         pace: &Pace,
-    ) -> Result<(), Trouble> {
+    ) -> Result<()> {
         let now = pace.running_time();
         let steps = match change.wish {
             Wish::JoinNode => {
@@ -192,12 +190,7 @@ impl Governor {
     ///
     /// # Errors
     /// If the system refuses, or an answer is none that may be.
-    pub(crate) fn go_on(
-        &mut self,
-        cluster: &mut Cluster,
-        pace: &Pace,
-        calm: bool,
-    ) -> Result<(), Trouble> {
+    pub(crate) fn go_on(&mut self, cluster: &mut Cluster, pace: &Pace, calm: bool) -> Result<()> {
         let now = pace.running_time();
         let mut i = 0;
         while i < self.errands.len() {
@@ -215,7 +208,7 @@ impl Governor {
         Ok(())
     }
 
-    fn take_answer(&mut self, i: usize, now: Duration) -> Result<(), Trouble> {
+    fn take_answer(&mut self, i: usize, now: Duration) -> Result<()> {
         let errand = &mut self.errands[i];
         let Some(asking) = &mut errand.asking else { return Ok(()) };
         let Some(status) = asking.process.exit_status() else { return Ok(()) };
@@ -251,14 +244,11 @@ impl Governor {
         cluster: &mut Cluster,
         pace: &Pace,
         calm: bool,
-    ) -> Result<(), Trouble> {
+    ) -> Result<()> {
         let errand = &mut self.errands[i];
         let done = match errand.steps.front() {
-            Some(Step::Ask(words)) => {
-                let words = words.clone();
-                return self.ask(i, &words, cluster);
-            }
-            Some(Step::AskCalmly(words)) if calm => {
+            Some(Step::AskCalmly(_)) if !calm => false,
+            Some(Step::Ask(words) | Step::AskCalmly(words)) => {
                 let words = words.clone();
                 return self.ask(i, &words, cluster);
             }
@@ -305,10 +295,8 @@ impl Governor {
     }
 
     /// Asks any node that has joined.
-    fn ask(&mut self, i: usize, words: &[String], cluster: &mut Cluster) -> Result<(), Trouble> {
-        let departing = self.departing();
-        let mut asked = cluster.positions();
-        asked.retain(|node| !cluster.node(*node).is_joining() && !departing.contains(node));
+    fn ask(&mut self, i: usize, words: &[String], cluster: &mut Cluster) -> Result<()> {
+        let mut asked = self.members(cluster);
         self.random.shuffle(&mut asked);
         self.questions += 1;
         let answer = self.room.join(format!("ctl-{}", self.questions));
@@ -319,13 +307,16 @@ impl Governor {
         Ok(())
     }
 
-    /// Nodes that are about to be removed, or are.
-    fn departing(&self) -> BTreeSet<usize> {
+    /// Returns the nodes that have joined and are not being removed.
+    fn members(&self, cluster: &mut Cluster) -> Vec<usize> {
         let departing = |errand: &Errand| match (errand.wish, errand.steps.front()) {
             (Wish::DrainNode(node), Some(Step::AskCalmly(_) | Step::Dismiss(_))) => Some(node),
             _ => None,
         };
-        self.errands.iter().filter_map(departing).collect()
+        let departing: BTreeSet<_> = self.errands.iter().filter_map(departing).collect();
+        let mut nodes = cluster.positions();
+        nodes.retain(|node| !cluster.node(*node).is_joining() && !departing.contains(node));
+        nodes
     }
 
     /// Brings everything that was begun to its end, and waits until all is as the map says. There must be no
@@ -333,7 +324,7 @@ impl Governor {
     ///
     /// # Errors
     /// If that does not come about in time.
-    pub(crate) fn finish(&mut self, cluster: &mut Cluster, pace: &Pace) -> Result<Map, Trouble> {
+    pub(crate) fn finish(&mut self, cluster: &mut Cluster, pace: &Pace) -> Result<Map> {
         pace.wait_for("changes of the map come to their end", FINISHED_MAX, || {
             cluster.check_alive()?;
             self.go_on(cluster, pace, true)?;
@@ -344,7 +335,7 @@ impl Governor {
         let mut last = String::new();
         let healthy = pace.wait_for("all is as the map says", FINISHED_MAX, || {
             cluster.check_alive()?;
-            let said = cluster.control.health(&nodes)?;
+            let said = cluster.control.run(&["health", "--output=json"], &nodes)?;
             last = said.text;
             Ok(said.succeeded.then_some(()))
         });

@@ -8,18 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sunstar_base::Micros;
+use sunstar_client::Options;
 use sunstar_client::blocking::Client;
-use sunstar_client::{Command, Options};
 
 use crate::clock::NodeClock;
-use crate::cluster::Cluster;
-use crate::control::Patience;
+use crate::cluster::{Cluster, STOPPED_MAX};
 use crate::cut::Cut;
 use crate::governor::Governor;
 use crate::map::Map;
+use crate::node::name;
 use crate::pace::Pace;
+use crate::probe;
 use crate::schedule::{Action, Fault, Known, Round};
-use crate::trouble::Trouble;
+use crate::trouble::Result;
+use crate::wire::Wire;
 
 /// What is to be undone.
 #[derive(Debug, Default)]
@@ -68,11 +70,7 @@ impl<'a> Injection<'a> {
     ///
     /// # Errors
     /// If a fault cannot be done, or Ctrl-C comes.
-    pub(crate) fn perform(
-        &mut self,
-        round: &Round,
-        governor: &mut Governor,
-    ) -> Result<(), Trouble> {
+    pub(crate) fn perform(&mut self, round: &Round, governor: &mut Governor) -> Result<()> {
         for (number, fault) in round.faults.iter().enumerate() {
             self.begin_changes(round, number, governor)?;
             self.inject(fault)?;
@@ -99,14 +97,14 @@ impl<'a> Injection<'a> {
         round: &Round,
         after: usize,
         governor: &mut Governor,
-    ) -> Result<(), Trouble> {
+    ) -> Result<()> {
         for change in round.changes.iter().filter(|change| change.after == after) {
             governor.begin(change, self.known, self.cluster, self.pace)?;
         }
         Ok(())
     }
 
-    fn inject(&mut self, fault: &Fault) -> Result<(), Trouble> {
+    fn inject(&mut self, fault: &Fault) -> Result<()> {
         match &fault.action {
             Action::Kill(nodes) => nodes.iter().try_for_each(|node| self.kill(*node)),
             Action::Terminate(node) => {
@@ -123,7 +121,8 @@ impl<'a> Injection<'a> {
                 self.cut(cut)
             }
             Action::Wire(node, quality) => {
-                self.cluster.lay_wire(*node, *quality, self.seed, self.pace)
+                self.cluster.wires.push(Wire::lay(*node, *quality, self.seed, self.pace)?);
+                Ok(())
             }
             Action::Fill(nodes) => self.fill(nodes),
             Action::Wipe(node) => {
@@ -147,23 +146,24 @@ impl<'a> Injection<'a> {
             }
             Action::Transfer { group, to } => {
                 // Refused if the group has no leader just now: that is an answer, too.
-                self.cluster.control.transfer(*group, *to, Patience::None).map(drop)
+                let words = ["group", "transfer", &format!("g{group}"), &name(*to), "--no-wait"];
+                self.cluster.control.run(&words, &[*to]).map(drop)
             }
             Action::Change { group, voters } => {
                 let home = self.known.map.members(*group).unwrap_or_default();
                 self.debts.changed.insert(*group, home.to_vec());
                 let asked = self.known.hosts[0];
-                self.cluster.control.set_voters(*group, voters, asked, Patience::None).map(drop)
+                self.cluster.control.set_voters(*group, voters, asked, "--no-wait").map(drop)
             }
         }
     }
 
-    fn kill(&mut self, node: usize) -> Result<(), Trouble> {
+    fn kill(&mut self, node: usize) -> Result<()> {
         self.debts.down.insert(node);
         self.cluster.node(node).kill()
     }
 
-    fn cut(&mut self, cut: &Cut) -> Result<(), Trouble> {
+    fn cut(&mut self, cut: &Cut) -> Result<()> {
         self.debts.is_cut = true;
         self.cluster.cut(cut)
     }
@@ -172,7 +172,7 @@ impl<'a> Injection<'a> {
         self.cluster.node(node).clock.as_mut().expect("made for this kind of fault")
     }
 
-    fn restart_at(&mut self, node: usize, percent: u32) -> Result<(), Trouble> {
+    fn restart_at(&mut self, node: usize, percent: u32) -> Result<()> {
         self.clock(node).set_rate(percent);
         self.cluster.node(node).kill()?;
         self.cluster.start_node(node)
@@ -180,39 +180,36 @@ impl<'a> Injection<'a> {
 
     /// Fills disks, and writes until that is noticed: there is room in what nodes have set aside. What they
     /// give back of that for their snapshots is taken from them, too.
-    fn fill(&mut self, nodes: &[usize]) -> Result<(), Trouble> {
+    fn fill(&mut self, nodes: &[usize]) -> Result<()> {
         self.debts.full.extend(nodes);
         // Once most replicas of a group refuse to write, the others are never asked to.
         let majority = REPLICAS / 2 + 1;
         let ids: Vec<u64> = nodes.iter().map(|node| *node as u64 + 1).collect();
-        let keys = self.known.map.keys_on(&ids);
-        let mut bulk =
-            Bulk { targets: self.cluster.targets(), keys, value: vec![b'b'; BULK_BYTES] };
+        let (targets, mut keys) = (self.cluster.targets(), self.known.map.keys_on(&ids));
         self.pace.wait_for("a full disk is noticed", NOTICED_MAX, || {
             for node in nodes {
                 self.cluster.node(*node).disk.fill()?;
             }
-            bulk.write();
+            write_bulk(&targets, &keys);
             // What is written must go through the logs of these nodes, wherever slots are by now.
             if let Some(map) = self.cluster.control.map(&self.known.nodes, None)? {
-                bulk.keys = map.keys_on(&ids);
+                keys = map.keys_on(&ids);
             }
             let answers = self.cluster.control.status(nodes, false)?;
             let full = answers.iter().filter(|answer| answer.is_full()).count();
             Ok((full >= nodes.len().min(majority)).then_some(()))
-        })?;
-        Ok(())
+        })
     }
 
     /// Undoes what keeps nodes from being a healthy majority.
     ///
     /// # Errors
     /// If the system refuses, or a node does not do as it is told.
-    pub(crate) fn heal(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn heal(&mut self) -> Result<()> {
         if std::mem::take(&mut self.debts.is_cut) {
             self.cluster.cut(&Cut::default())?;
         }
-        self.cluster.take_out_wires();
+        self.cluster.wires.clear();
         for node in std::mem::take(&mut self.debts.slow) {
             self.cluster.throttle(node, None)?;
         }
@@ -243,7 +240,7 @@ impl<'a> Injection<'a> {
     ///
     /// # Errors
     /// If that does not succeed in time.
-    pub(crate) fn repair(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn repair(&mut self) -> Result<()> {
         for node in std::mem::take(&mut self.debts.wiped) {
             self.replace(node)?;
         }
@@ -257,7 +254,7 @@ impl<'a> Injection<'a> {
                     return Ok(Some(()));
                 }
                 let voters = successors(&home, hosts, &map);
-                let said = control.set_voters(group, &voters, hosts[0], Patience::Seconds(5))?;
+                let said = control.set_voters(group, &voters, hosts[0], "--timeout=5")?;
                 last = said.complaint;
                 Ok(said.succeeded.then_some(()))
             });
@@ -267,14 +264,15 @@ impl<'a> Injection<'a> {
     }
 
     /// Has a node let in again that lost its disk, and waits until nobody keeps it out.
-    fn replace(&mut self, node: usize) -> Result<(), Trouble> {
+    fn replace(&mut self, node: usize) -> Result<()> {
         let nodes = &self.known.nodes;
         let asked = *nodes.iter().find(|other| **other != node).expect("there are three at least");
         let mut last = String::new();
         let replaced = self.pace.wait_for("a lost node is let in again", REPAIRED_MAX, || {
             self.cluster.check_alive()?;
             let control = &self.cluster.control;
-            let said = control.replace(node, asked, Patience::Seconds(30))?;
+            let said =
+                control.run(&["member", "replace", &name(node), "--timeout=30"], &[asked])?;
             last = said.complaint;
             let answers = control.status(nodes, false)?;
             let is_in = answers.iter().all(|answer| answer.ready && !answer.refuses());
@@ -283,7 +281,7 @@ impl<'a> Injection<'a> {
             }
             Ok((said.succeeded && is_in).then_some(()))
         });
-        replaced.map(drop).map_err(|trouble| trouble.with(&last))
+        replaced.map_err(|trouble| trouble.with(&last))
     }
 }
 
@@ -295,31 +293,14 @@ fn successors(nodes: &[u64], hosts: &[usize], map: &Map) -> Vec<u64> {
     all.filter(|node| map.draining(*node) == Some(false)).take(nodes.len()).collect()
 }
 
-/// Writes that soon need another segment of the log.
-struct Bulk {
-    targets: Vec<String>,
-    /// One of each group that is to be written to.
-    keys: Vec<String>,
-    value: Vec<u8>,
-}
-
-impl Bulk {
-    /// Writes some keys at once, each the same as before. Refused where the disks of a majority are full.
-    fn write(&self) {
-        let options = Options { operation_timeout: Micros::from_secs(2), ..Options::default() };
-        let Ok(mut client) = Client::connect(&self.targets, options) else { return };
-        let keys = (0..BULK_KEYS).zip(self.keys.iter().cycle());
-        let keys: Vec<String> =
-            keys.map(|(number, key)| format!("{{{key}}}bulk-{number}")).collect();
-        let submit = |key: &String| {
-            let command = Command::Put { key: key.as_bytes(), value: &self.value };
-            client.submit(command).expect("a sound command")
-        };
-        let tickets: Vec<_> = keys.iter().map(submit).collect();
-        for ticket in tickets {
-            let _ = client.wait(ticket);
-        }
-    }
+/// Overwrites large values in the slots of `keys`, so that the log soon needs another segment. Ignores rejections,
+/// which are expected once the disks of a majority are full.
+fn write_bulk(targets: &[String], keys: &[String]) {
+    let options = Options { operation_timeout: Micros::from_secs(2), ..Options::default() };
+    let Ok(mut client) = Client::connect(targets, options) else { return };
+    let keys = (0..BULK_KEYS).zip(keys.iter().cycle());
+    let mut keys = keys.map(|(number, key)| format!("{{{key}}}bulk-{number}")).collect();
+    probe::write(&mut client, &mut keys, &vec![b'b'; BULK_BYTES]);
 }
 
 /// Of a group.
@@ -333,5 +314,4 @@ const BULK_BYTES: usize = 256 << 10;
 const BULK_KEYS: usize = 16;
 
 const NOTICED_MAX: Duration = Duration::from_mins(1);
-const STOPPED_MAX: Duration = Duration::from_secs(30);
 const REPAIRED_MAX: Duration = Duration::from_mins(2);

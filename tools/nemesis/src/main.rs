@@ -54,7 +54,7 @@ use sunstar_testbed::Testbed;
 use cluster::Shape;
 use kind::Kind;
 use run::Options;
-use trouble::Trouble;
+use trouble::{Result, Trouble};
 
 /// Faults against real Sunstar nodes under load, and the proof that nothing promised was broken. Needs root.
 #[derive(Debug, Parser)]
@@ -165,7 +165,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs; whether all promises were kept.
-fn perform(arguments: &RunArguments) -> Result<bool, Trouble> {
+fn perform(arguments: &RunArguments) -> Result<bool> {
     let options = options(arguments)?;
     let begin = || eprintln!("seed {}, commit {}", options.seed, options.commit);
     begin();
@@ -179,7 +179,7 @@ fn perform(arguments: &RunArguments) -> Result<bool, Trouble> {
     Ok(report.ok)
 }
 
-fn options(arguments: &RunArguments) -> Result<Options, Trouble> {
+fn options(arguments: &RunArguments) -> Result<Options> {
     sunstar_disks::require_root()?;
     sunstar_disks::require(&["ip", "losetup", "mkfs.ext4", "mount", "nft", "nsenter", "umount"])?;
     let kinds = run::kinds(&arguments.only, &arguments.without);
@@ -190,8 +190,10 @@ fn options(arguments: &RunArguments) -> Result<Options, Trouble> {
     let duration = Duration::try_from_secs_f64(arguments.minutes * 60.0);
     let duration = duration.map_err(|error| Trouble::Usage(format!("--minutes: {error}")))?;
     let (nodes, smp) = (usize::from(arguments.nodes), usize::from(arguments.smp));
+    let testbed = Testbed::locate(arguments.server.as_deref());
+    let server = testbed.map_err(|error| Trouble::Usage(error.to_string()))?.program().to_owned();
     Ok(Options {
-        shape: Shape { server: server(arguments)?, nodes, smp, kinds },
+        shape: Shape { server, nodes, smp, kinds },
         seed,
         commit: run::commit(),
         duration,
@@ -204,12 +206,6 @@ fn options(arguments: &RunArguments) -> Result<Options, Trouble> {
             .join(format!("sunstar-evidence-{seed}-{}", std::process::id())),
         keep: arguments.keep,
     })
-}
-
-/// The server's binary: as told, or the one beside this program.
-fn server(arguments: &RunArguments) -> Result<PathBuf, Trouble> {
-    let testbed = Testbed::locate(arguments.server.as_deref());
-    Ok(testbed.map_err(|error| Trouble::Usage(error.to_string()))?.program().to_owned())
 }
 
 #[cfg(test)]

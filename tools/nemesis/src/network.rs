@@ -16,7 +16,7 @@ use sunstar_disks::network::Network;
 use sunstar_disks::programs;
 
 use crate::cut::{Cut, Host};
-use crate::trouble::Trouble;
+use crate::trouble::Result;
 
 /// The networks; gone when dropped. Processes in them must have ended.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl Networks {
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn lay(prefix: &str) -> Result<Self, Trouble> {
+    pub(crate) fn lay(prefix: &str) -> Result<Self> {
         let hub = Network::create(&format!("{prefix}-hub"))?;
         hub.enter()?;
         bridge::make("hub")?;
@@ -45,7 +45,7 @@ impl Networks {
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn add(&mut self, position: usize) -> Result<(), Trouble> {
+    pub(crate) fn add(&mut self, position: usize) -> Result<()> {
         let (end, prefix) = (format!("n{}", position + 1), &self.prefix);
         let node = Network::create(&format!("{prefix}-{end}"))?;
         let name = node.name();
@@ -68,7 +68,7 @@ impl Networks {
     ///
     /// # Errors
     /// If nftables refuses.
-    pub(crate) fn apply(&self, cut: &Cut) -> Result<(), Trouble> {
+    pub(crate) fn apply(&self, cut: &Cut) -> Result<()> {
         for (position, node) in &self.nodes {
             let rules = cut.rules(*position);
             programs::run("ip", &["netns", "exec", node.name(), "nft", &rules])?;
@@ -86,23 +86,23 @@ impl Networks {
 pub(crate) mod bridge {
     use sunstar_disks::programs;
 
-    use crate::trouble::Trouble;
+    use crate::trouble::Result;
 
     /// A bridge of this name.
-    pub(crate) fn make(name: &str) -> Result<(), Trouble> {
+    pub(crate) fn make(name: &str) -> Result<()> {
         programs::run("ip", &["link", "add", name, "type", "bridge"])?;
         programs::run("ip", &["link", "set", name, "up"])?;
         Ok(())
     }
 
     /// An interface becomes a port of a bridge, and of no other.
-    pub(crate) fn join(port: &str, bridge: &str) -> Result<(), Trouble> {
+    pub(crate) fn join(port: &str, bridge: &str) -> Result<()> {
         programs::run("ip", &["link", "set", port, "master", bridge, "up"])?;
         Ok(())
     }
 
     /// Node `number` gets a bridge of its own, which `here` is a port of; `there` takes its place in the hub.
-    pub(crate) fn insert(number: usize, here: &str, there: &str) -> Result<(), Trouble> {
+    pub(crate) fn insert(number: usize, here: &str, there: &str) -> Result<()> {
         let own = format!("w{number}");
         make(&own)?;
         join(here, &own)?;
@@ -111,7 +111,7 @@ pub(crate) mod bridge {
     }
 
     /// Node `number` is a port of the hub again.
-    pub(crate) fn remove(number: usize) -> Result<(), Trouble> {
+    pub(crate) fn remove(number: usize) -> Result<()> {
         join(&format!("n{number}"), "hub")?;
         programs::run("ip", &["link", "delete", &format!("w{number}")])?;
         Ok(())

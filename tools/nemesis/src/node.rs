@@ -1,6 +1,5 @@
 //! One node: its disk, its clock, its network, and the process that runs it, if one does.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
@@ -11,7 +10,7 @@ use crate::clock::{self, NodeClock};
 use crate::cluster::Shape;
 use crate::cut::Host;
 use crate::disk::Disk;
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, Trouble, at};
 
 /// A node; its process is killed when it is dropped.
 #[derive(Debug)]
@@ -81,16 +80,6 @@ pub(crate) fn name(position: usize) -> String {
     format!("n{}", position + 1)
 }
 
-/// Nodes by their names.
-pub(crate) struct Names<'a>(pub(crate) &'a [usize]);
-
-impl fmt::Display for Names<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<_> = self.0.iter().map(|position| name(*position)).collect();
-        f.write_str(&names.join(" "))
-    }
-}
-
 impl Node {
     /// A node that keeps its data on `disk`, and whose process does not run yet.
     pub(crate) fn new(config: NodeConfig, disk: Disk, clock: Option<NodeClock>) -> Self {
@@ -106,7 +95,7 @@ impl Node {
     ///
     /// # Panics
     /// If one runs already.
-    pub(crate) fn start(&mut self) -> Result<u32, Trouble> {
+    pub(crate) fn start(&mut self) -> Result<u32> {
         self.server.config_mut().environment =
             self.clock.iter().flat_map(NodeClock::environment).collect();
         self.server.try_start().map_err(at("run", &self.server.config().program))?;
@@ -128,7 +117,7 @@ impl Node {
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn lose_disk(&mut self, through: usize, knows_nobody: bool) -> Result<(), Trouble> {
+    pub(crate) fn lose_disk(&mut self, through: usize, knows_nobody: bool) -> Result<()> {
         if knows_nobody || self.server.config().get("join").is_some() {
             self.server.config_mut().join_through(admin_address(through));
             self.is_joining = true;
@@ -140,7 +129,7 @@ impl Node {
     ///
     /// # Errors
     /// If it ended by itself before.
-    pub(crate) fn kill(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn kill(&mut self) -> Result<()> {
         self.check_alive()?;
         self.end();
         Ok(())
@@ -158,7 +147,7 @@ impl Node {
     ///
     /// # Errors
     /// If it ended before.
-    pub(crate) fn ask_to_stop(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn ask_to_stop(&mut self) -> Result<()> {
         self.check_alive()?;
         self.was_starting = !self.server.process().catches(Signal::TERM);
         self.server.process().signal(Signal::TERM);
@@ -169,7 +158,7 @@ impl Node {
     ///
     /// # Errors
     /// If it did not end well.
-    pub(crate) fn has_stopped(&mut self) -> Result<Option<()>, Trouble> {
+    pub(crate) fn has_stopped(&mut self) -> Result<Option<()>> {
         if !self.server.is_started() {
             return Ok(Some(()));
         }
@@ -186,7 +175,7 @@ impl Node {
     ///
     /// # Errors
     /// If it ended by itself before.
-    pub(crate) fn stop(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn stop(&mut self) -> Result<()> {
         self.check_alive()?;
         self.server.process().signal(Signal::STOP);
         Ok(())
@@ -201,7 +190,7 @@ impl Node {
     ///
     /// # Errors
     /// If it has.
-    pub(crate) fn check_alive(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn check_alive(&mut self) -> Result<()> {
         match self.server.exit_status() {
             None => Ok(()),
             // Refused, or nobody took it in.

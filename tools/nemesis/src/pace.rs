@@ -13,7 +13,7 @@ use std::time::Duration;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use sunstar_client::blocking::Clock;
 
-use crate::trouble::Trouble;
+use crate::trouble::{Result, Trouble};
 
 /// The run's clock, and its end when somebody asks for it.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ impl Pace {
     ///
     /// # Errors
     /// If Ctrl-C came.
-    pub(crate) fn pause(&self, time: Duration) -> Result<(), Trouble> {
+    pub(crate) fn pause(&self, time: Duration) -> Result<()> {
         let until = self.running_time() + time;
         loop {
             if self.interrupted.load(Ordering::Relaxed) {
@@ -78,7 +78,7 @@ impl Pace {
         }
     }
 
-    /// Asks again and again until there is an answer; how long that took, and the answer.
+    /// Asks again and again until there is an answer, and returns it.
     ///
     /// # Errors
     /// If there is none within `limit`: a broken promise, since only such are waited for.
@@ -86,16 +86,14 @@ impl Pace {
         &self,
         what: &str,
         limit: Duration,
-        mut attempt: impl FnMut() -> Result<Option<T>, Trouble>,
-    ) -> Result<(Duration, T), Trouble> {
+        mut attempt: impl FnMut() -> Result<Option<T>>,
+    ) -> Result<T> {
         let start = self.running_time();
         loop {
-            let found = attempt()?;
-            let taken = self.running_time().saturating_sub(start);
-            if let Some(found) = found {
-                return Ok((taken, found));
+            if let Some(found) = attempt()? {
+                return Ok(found);
             }
-            if taken > limit {
+            if self.running_time().saturating_sub(start) > limit {
                 let text = format!("{what}: not within {} s", limit.as_secs_f64());
                 return Err(Trouble::Broken(text));
             }

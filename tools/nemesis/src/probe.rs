@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use sunstar_base::Micros;
 use sunstar_client::blocking::Client;
-use sunstar_client::{ClientError, Command, Options};
+use sunstar_client::{Command, Options};
 
 use crate::map::Map;
 use crate::pace::Pace;
-use crate::trouble::Trouble;
+use crate::trouble::{Result, Trouble};
 
 /// A key in each group that owns slots.
 #[derive(Clone, Debug)]
@@ -28,19 +28,19 @@ impl Probe {
     ///
     /// # Errors
     /// If it takes too long by far, or Ctrl-C comes.
-    pub(crate) fn await_writes(&self, pace: &Pace) -> Result<Duration, Trouble> {
+    pub(crate) fn await_writes(&self, pace: &Pace) -> Result<Duration> {
         let start = pace.running_time();
-        let mut waiting: Vec<&String> = self.keys.iter().collect();
+        let mut waiting = self.keys.clone();
         pace.wait_for("every group takes writes", PATIENCE, || {
             let Ok(mut client) = self.connect() else { return Ok(None) };
-            waiting = write(&mut client, &waiting);
+            write(&mut client, &mut waiting, b"");
             Ok(waiting.is_empty().then_some(()))
         })?;
         Ok(pace.running_time().saturating_sub(start))
     }
 
     /// A client of its own each time: it has no memory of who led, and no connection to the dead.
-    fn connect(&self) -> Result<Client, Trouble> {
+    fn connect(&self) -> Result<Client> {
         let options = Options {
             operation_timeout: Micros::from_secs(10),
             request_timeout: Micros::from_millis(700),
@@ -51,21 +51,15 @@ impl Probe {
     }
 }
 
-/// Writes these keys at once; those that could not be written.
-fn write<'a>(client: &mut Client, keys: &[&'a String]) -> Vec<&'a String> {
-    let put = |key: &&'a String| {
-        let command = Command::Put { key: key.as_bytes(), value: b"" };
-        (*key, client.submit(command).expect("a sound command"))
+/// Writes `value` to all `keys` at once, and keeps only the keys whose write failed.
+pub(crate) fn write(client: &mut Client, keys: &mut Vec<String>, value: &[u8]) {
+    let put = |key: String| {
+        let ticket = client.submit(Command::Put { key: key.as_bytes(), value });
+        (key, ticket.expect("a sound command"))
     };
-    let tickets: Vec<_> = keys.iter().map(put).collect();
-    let mut failed = Vec::new();
-    for (key, ticket) in tickets {
-        let outcome: Result<_, ClientError> = client.wait(ticket);
-        if outcome.is_err() {
-            failed.push(key);
-        }
+    for (key, ticket) in keys.drain(..).map(put).collect::<Vec<_>>() {
+        keys.extend(client.wait(ticket).is_err().then_some(key));
     }
-    failed
 }
 
 /// After this a cluster counts as dead, not as late.

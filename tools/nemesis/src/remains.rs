@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use sunstar_disks::{filesystem, programs};
 
 use crate::throttle;
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, at};
 
 /// What all names begin with; the number of a process follows.
 const PREFIX: &str = "sunstar-nemesis-";
@@ -28,7 +28,7 @@ impl Room {
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn make(parent: &Path, prefix: &str) -> Result<Self, Trouble> {
+    pub(crate) fn make(parent: &Path, prefix: &str) -> Result<Self> {
         let path = parent.join(prefix);
         std::fs::create_dir_all(&path).map_err(at("create", &path))?;
         Ok(Self(path))
@@ -53,7 +53,7 @@ impl Drop for Room {
 ///
 /// # Errors
 /// If the system refuses.
-pub(crate) fn clean(parent: &Path) -> Result<Vec<String>, Trouble> {
+pub(crate) fn clean(parent: &Path) -> Result<Vec<String>> {
     let mut removed = Vec::new();
     let networks = entries("/run/netns");
     for name in networks.iter().filter_map(|path| path.file_name()?.to_str()) {
@@ -74,7 +74,7 @@ pub(crate) fn clean(parent: &Path) -> Result<Vec<String>, Trouble> {
         programs::run("ip", &["netns", "delete", name])?;
         removed.push(format!("deleted the network {name}"));
     }
-    for group in throttle::left_over(PREFIX).into_iter().filter(|path| is_orphan(path)) {
+    for group in [throttle::ONE, throttle::TWO].into_iter().flat_map(entries) {
         throttle::remove(&group);
         removed.push(format!("removed {}", group.display()));
     }

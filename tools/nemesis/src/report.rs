@@ -22,19 +22,9 @@ pub(crate) struct Tally {
 /// Changes of the shard map by kind, and what became of them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
-    kinds: BTreeMap<Kind, Fates>,
+    kinds: BTreeMap<Kind, ChangeRow>,
     /// What was not done when it was asked for, by the reason: refused for now, or not answered.
     put_off: BTreeMap<String, usize>,
-}
-
-/// Changes of one kind.
-#[derive(Clone, Debug, Default)]
-struct Fates {
-    asked: usize,
-    /// Of each that came to its end: how long after it was asked for.
-    done: Vec<Duration>,
-    /// Of each that did not: why.
-    refused: Vec<String>,
 }
 
 /// A run.
@@ -61,10 +51,8 @@ pub(crate) struct Report {
     pub(crate) live_within_s: u64,
     /// Rounds after which it took longer.
     pub(crate) late: usize,
-    pub(crate) keys_read: u64,
-    pub(crate) answered: u64,
-    pub(crate) rejected: u64,
-    pub(crate) unknown: u64,
+    #[serde(flatten)]
+    told: Told,
     pub(crate) replicas_equal: usize,
     pub(crate) checks: Vec<Checked>,
 }
@@ -79,7 +67,7 @@ struct Row {
 }
 
 /// One kind of change.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 struct ChangeRow {
     kind: String,
     asked: usize,
@@ -87,6 +75,9 @@ struct ChangeRow {
     refused: Vec<String>,
     done_median_s: f64,
     done_max_s: f64,
+    /// How long each finished change took.
+    #[serde(skip)]
+    durations: Vec<Duration>,
 }
 
 /// What a report is made of, beside the tally.
@@ -108,22 +99,29 @@ pub(crate) struct Facts {
 impl Changes {
     /// One is asked for.
     pub(crate) fn asked(&mut self, kind: Kind) {
-        self.kinds.entry(kind).or_default().asked += 1;
+        self.row(kind).asked += 1;
     }
 
     /// One has come to its end.
     pub(crate) fn done(&mut self, kind: Kind, took: Duration) {
-        self.kinds.entry(kind).or_default().done.push(took);
+        let row = self.row(kind);
+        row.durations.push(took);
+        row.done += 1;
+        (row.done_median_s, row.done_max_s) = (median(&row.durations), longest(&row.durations));
     }
 
     /// One will not be.
     pub(crate) fn refused(&mut self, kind: Kind, reason: &str) {
-        self.kinds.entry(kind).or_default().refused.push(reason.to_owned());
+        self.row(kind).refused.push(reason.to_owned());
     }
 
     /// One is to be asked for again.
     pub(crate) fn put_off(&mut self, reason: &str) {
         *self.put_off.entry(reason.to_owned()).or_default() += 1;
+    }
+
+    fn row(&mut self, kind: Kind) -> &mut ChangeRow {
+        self.kinds.entry(kind).or_insert(ChangeRow { kind: kind.name(), ..ChangeRow::default() })
     }
 }
 
@@ -143,41 +141,27 @@ impl Tally {
 
     /// The whole report.
     pub(crate) fn report(&self, facts: Facts) -> Report {
-        let Facts {
-            seed,
-            commit,
-            nodes,
-            live_max,
-            lasted,
-            stood_still,
-            told,
-            changes,
-            replicas_equal,
-            checks,
-        } = facts;
+        let Facts { seed, commit, nodes, live_max, changes, checks, .. } = facts;
         let late = self.rounds.iter().filter(|live| **live > live_max).count();
         Report {
-            ok: late == 0 && checks.iter().all(Checked::is_clean),
+            ok: late == 0 && checks.iter().all(|checked| checked.ok),
             seed,
             commit,
             nodes,
-            seconds: lasted.as_secs_f64(),
-            stood_still_s: stood_still.as_secs_f64(),
+            seconds: facts.lasted.as_secs_f64(),
+            stood_still_s: facts.stood_still.as_secs_f64(),
             rounds: self.rounds.len(),
             faults: self.faults(),
             kinds: self.lives.iter().map(|(kind, lives)| Row::of(*kind, lives)).collect(),
-            changes: changes.kinds.values().map(|fates| fates.done.len()).sum(),
-            change_kinds: changes.kinds.iter().map(|(kind, it)| ChangeRow::of(*kind, it)).collect(),
+            changes: changes.kinds.values().map(|row| row.done).sum(),
+            change_kinds: changes.kinds.into_values().collect(),
             put_off: changes.put_off,
             live_median_s: median(&self.rounds),
             live_max_s: longest(&self.rounds),
             live_within_s: live_max.as_secs(),
             late,
-            keys_read: told.keys,
-            answered: told.answered,
-            rejected: told.rejected,
-            unknown: told.unknown,
-            replicas_equal,
+            told: facts.told,
+            replicas_equal: facts.replicas_equal,
             checks,
         }
     }
@@ -190,19 +174,6 @@ impl Row {
             count: lives.len(),
             live_median_s: median(lives),
             live_max_s: longest(lives),
-        }
-    }
-}
-
-impl ChangeRow {
-    fn of(kind: Kind, fates: &Fates) -> Self {
-        Self {
-            kind: kind.name(),
-            asked: fates.asked,
-            done: fates.done.len(),
-            refused: fates.refused.clone(),
-            done_median_s: median(&fates.done),
-            done_max_s: longest(&fates.done),
         }
     }
 }
@@ -225,12 +196,12 @@ impl Report {
         let (change, done) = ("change", "done");
         writeln!(f, "\n{change:<16} {:>6} {done:>6} {:>12} {:>10}", "asked", "after", "at most")?;
         for row in &self.change_kinds {
-            let ChangeRow { kind, asked, done, refused, done_median_s, done_max_s } = row;
+            let ChangeRow { kind, asked, done, refused, done_median_s, done_max_s, .. } = row;
             write!(
                 f,
                 "{kind:<16} {asked:>6} {done:>6} {done_median_s:>10.2} s {done_max_s:>8.2} s"
             )?;
-            let refused = if refused.is_empty() { String::new() } else { refused.join(", ") };
+            let refused = refused.join(", ");
             writeln!(f, "{}{refused}", if refused.is_empty() { "" } else { "  not done: " })?;
         }
         let again: Vec<_> =
@@ -262,14 +233,15 @@ impl fmt::Display for Report {
         if *stood_still_s > 0.0 {
             write!(f, ", beside {stood_still_s:.0} s in which the machine stood still")?;
         }
-        let Self { answered, rejected, unknown, keys_read, replicas_equal, .. } = self;
+        let Self { told: Told { answered, rejected, unknown, keys_read }, replicas_equal, .. } =
+            self;
         writeln!(
             f,
             "\n{answered} commands answered, {rejected} rejected, {unknown} of unknown outcome; \
              {keys_read} keys read at last; {replicas_equal} replicas in equal states"
         )?;
         for checked in &self.checks {
-            writeln!(f, "{:>6.2} s  {}", checked.seconds(), checked.text)?;
+            writeln!(f, "{:>6.2} s  {}", checked.seconds, checked.text)?;
         }
         if *late > 0 {
             let limit = self.live_within_s;

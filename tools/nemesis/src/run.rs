@@ -15,7 +15,7 @@ use crate::remains::{Room, clean, prefix};
 use crate::report::{Facts, Report, Tally};
 use crate::schedule::Schedule;
 use crate::transactions::Transactions;
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, Trouble, at};
 use crate::verdict::{check_history, check_transactions, compare_replicas};
 use crate::workers::Workers;
 
@@ -48,7 +48,7 @@ pub(crate) struct Options {
 /// # Errors
 /// If it cannot be done, or a promise was broken so that it could not go on; broken promises found at the
 /// end are in the report.
-pub(crate) fn run(options: &Options) -> Result<Report, Trouble> {
+pub(crate) fn run(options: &Options) -> Result<Report> {
     for line in clean(&options.room)? {
         eprintln!("left by a former run: {line}");
     }
@@ -73,7 +73,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn carry_out(&self, cluster: &mut Cluster) -> Result<Report, Trouble> {
+    fn carry_out(&self, cluster: &mut Cluster) -> Result<Report> {
         cluster.start(self.pace)?;
         let (targets, seed) = (cluster.targets(), self.options.seed);
         let mut governor = Governor::new(seed, self.options.shape.nodes, self.room);
@@ -130,7 +130,7 @@ impl Run<'_> {
         transactions: &Transactions,
         workers: &Workers,
         tally: &mut Tally,
-    ) -> Result<Duration, Trouble> {
+    ) -> Result<Duration> {
         let Options { shape, seed, duration, faults_max, .. } = self.options;
         let mut schedule = Schedule::new(*seed, shape.kinds.clone());
         let start = self.pace.running_time();
@@ -167,7 +167,7 @@ pub(crate) fn commit() -> String {
 }
 
 /// Keeps what explains a failure.
-fn keep(options: &Options, room: &Path) -> Result<(), Trouble> {
+fn keep(options: &Options, room: &Path) -> Result<()> {
     let evidence = &options.evidence;
     std::fs::create_dir_all(evidence).map_err(at("create", evidence))?;
     for entry in std::fs::read_dir(room).map_err(at("list", room))? {

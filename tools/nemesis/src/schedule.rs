@@ -14,7 +14,7 @@ use fastrand::Rng;
 use crate::cut::Cut;
 use crate::kind::Kind;
 use crate::map::Map;
-use crate::node::{Names, name};
+use crate::node::name;
 use crate::wire::Quality;
 use crate::wish::Wish;
 
@@ -335,7 +335,7 @@ impl fmt::Display for Fault {
         write!(f, "{}", self.kind)?;
         match &self.action {
             Action::Kill(nodes) | Action::Pause(nodes) | Action::Fill(nodes) => {
-                write!(f, " {}", Names(nodes))
+                nodes.iter().try_for_each(|node| write!(f, " {}", name(*node)))
             }
             Action::Terminate(node) | Action::Wipe(node) => write!(f, " {}", name(*node)),
             Action::Cut(cut) | Action::Flap(cut) => write!(f, " {cut}"),

@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::fs::OFlags;
 use rustix::ioctl::{self, Setter, opcode};
 
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, at};
 
 /// Where such devices come from.
 pub(crate) const TUN: &str = "/dev/net/tun";
@@ -31,7 +31,7 @@ const WITHOUT_HEADER: u16 = 0x1000;
 ///
 /// # Errors
 /// If the kernel refuses.
-pub(crate) fn open(name: &str) -> Result<File, Trouble> {
+pub(crate) fn open(name: &str) -> Result<File> {
     let flags = i32::try_from(OFlags::NONBLOCK.bits()).expect("a flag of open(2)");
     let path = Path::new(TUN);
     let mut options = File::options();

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, Trouble, at};
 
 /// A control group for each node; removed when dropped.
 #[derive(Debug)]
@@ -26,16 +26,16 @@ enum Generation {
 }
 
 /// Where the first generation's controller is mounted.
-const ONE: &str = "/sys/fs/cgroup/blkio";
+pub(crate) const ONE: &str = "/sys/fs/cgroup/blkio";
 /// Where the second generation is.
-const TWO: &str = "/sys/fs/cgroup";
+pub(crate) const TWO: &str = "/sys/fs/cgroup";
 
 impl Throttles {
     /// Groups will be named with `prefix`.
     ///
     /// # Errors
     /// If this kernel has no such controller, or does not let us.
-    pub(crate) fn make(prefix: &str) -> Result<Self, Trouble> {
+    pub(crate) fn make(prefix: &str) -> Result<Self> {
         let (generation, root) = find()?;
         Ok(Self { generation, root, prefix: prefix.to_owned(), groups: BTreeMap::new() })
     }
@@ -44,7 +44,7 @@ impl Throttles {
     ///
     /// # Errors
     /// If the kernel refuses.
-    pub(crate) fn add(&mut self, position: usize) -> Result<(), Trouble> {
+    pub(crate) fn add(&mut self, position: usize) -> Result<()> {
         let group = self.root.join(format!("{}-n{}", self.prefix, position + 1));
         std::fs::create_dir(&group).map_err(at("make the control group", &group))?;
         self.groups.insert(position, group);
@@ -55,7 +55,7 @@ impl Throttles {
     ///
     /// # Errors
     /// If it is gone.
-    pub(crate) fn take_in(&self, position: usize, pid: u32) -> Result<(), Trouble> {
+    pub(crate) fn take_in(&self, position: usize, pid: u32) -> Result<()> {
         write(&self.groups[&position].join("cgroup.procs"), &pid.to_string())
     }
 
@@ -68,7 +68,7 @@ impl Throttles {
         position: usize,
         device: &Path,
         requests: Option<u32>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<()> {
         let group = &self.groups[&position];
         let name = device.file_name().unwrap_or_default();
         let path = Path::new("/sys/block").join(name).join("dev");
@@ -103,17 +103,7 @@ pub(crate) fn remove(group: &Path) {
     }
 }
 
-/// Groups of runs whose names begin with `prefix`.
-pub(crate) fn left_over(prefix: &str) -> Vec<PathBuf> {
-    let folders = [ONE, TWO].into_iter().filter_map(|root| std::fs::read_dir(root).ok());
-    let paths = folders.flatten().filter_map(|entry| Some(entry.ok()?.path()));
-    let ours = |path: &PathBuf| {
-        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix))
-    };
-    paths.filter(ours).collect()
-}
-
-fn find() -> Result<(Generation, PathBuf), Trouble> {
+fn find() -> Result<(Generation, PathBuf)> {
     let unable = |why: &str| Trouble::Unable { kind: "slow-disk", why: why.to_owned() };
     if Path::new(ONE).join("blkio.throttle.write_iops_device").exists() {
         return Ok((Generation::One, ONE.into()));
@@ -127,6 +117,6 @@ fn find() -> Result<(Generation, PathBuf), Trouble> {
     Ok((Generation::Two, TWO.into()))
 }
 
-fn write(path: &Path, text: &str) -> Result<(), Trouble> {
+fn write(path: &Path, text: &str) -> Result<()> {
     std::fs::write(path, text).map_err(at("write", path))
 }

@@ -14,7 +14,7 @@ use sunstar_client::blocking::Clock;
 use sunstar_serial::{History, Operation, Outcome, Transaction, Value};
 use sunstar_testbed::resp::{Connection, Reply};
 
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, Trouble, at};
 
 const CLIENTS: i64 = 6;
 
@@ -72,7 +72,7 @@ impl Transactions {
     ///
     /// # Errors
     /// If a thread cannot be started.
-    pub(crate) fn start(seed: u64, doors: &[SocketAddr]) -> Result<Self, Trouble> {
+    pub(crate) fn start(seed: u64, doors: &[SocketAddr]) -> Result<Self> {
         let (clock, mut random) = (Clock::new(), Rng::with_seed(seed));
         let start = |number| {
             let (random, doors, history) = (random.fork(), doors.to_vec(), Vec::new());
@@ -101,7 +101,7 @@ impl Transactions {
     ///
     /// # Errors
     /// If a list cannot be read.
-    pub(crate) fn finish(self) -> Result<History, Trouble> {
+    pub(crate) fn finish(self) -> Result<History> {
         let threads: Vec<_> = self.threads.into_iter().map(|(_, thread)| thread).collect();
         let mut clients: Vec<_> =
             threads.into_iter().map(|it| it.join().expect("it ends by itself")).collect();

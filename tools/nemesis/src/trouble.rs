@@ -1,26 +1,18 @@
 //! Why a run ends before its time.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use sunstar_disks::DiskError;
+
+pub(crate) type Result<T, E = Trouble> = std::result::Result<T, E>;
 
 /// Why a run ends before its time.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {
-    /// Disks or networks cannot be made.
+    /// An operation on a disk, a network, a file or a program failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The system said no.
-    #[error("cannot {action} `{}`: {source}", path.display())]
-    Io {
-        /// What was attempted.
-        action: &'static str,
-        /// On what.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
     /// This machine cannot make a fault.
     #[error("{kind} cannot be done on this machine: {why}; leave it out with --without {kind}")]
     Unable {
@@ -51,7 +43,7 @@ impl Trouble {
         match self {
             Self::Broken(_) => 1,
             Self::Interrupted => 130,
-            Self::Disk(_) | Self::Io { .. } | Self::Unable { .. } | Self::Usage(_) => 2,
+            Self::Disk(_) | Self::Unable { .. } | Self::Usage(_) => 2,
         }
     }
 
@@ -66,6 +58,5 @@ impl Trouble {
 
 /// Names the file or program that the system refuses.
 pub(crate) fn at(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Trouble {
-    let path = path.to_path_buf();
-    move |source| Trouble::Io { action, path, source }
+    move |source| sunstar_disks::at(action, path)(source).into()
 }

@@ -9,22 +9,24 @@ use std::time::Duration;
 use serde::Serialize;
 use sunstar_history::{CHECKS, Check, History, RecordsByKey};
 use sunstar_serial::Verdict;
+use sunstar_testbed::status::SHARD_MASTER;
 
 use crate::cluster::Cluster;
 use crate::control::{NodeAnswer, replicas};
 use crate::map::Map;
 use crate::owners::{Epochs, check_owners};
 use crate::pace::Pace;
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, Trouble, at};
 
 /// What one check of the history found.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Checked {
     check: &'static str,
-    ok: bool,
+    /// Whether it came to its end and found nothing.
+    pub(crate) ok: bool,
     answers: u64,
     undecided: u64,
-    seconds: f64,
+    pub(crate) seconds: f64,
     /// The finding, for people.
     #[serde(skip)]
     pub(crate) text: String,
@@ -40,27 +42,13 @@ impl Checked {
         };
         Self { check, ok: answers > 0, answers, undecided: 0, seconds: 0.0, text }
     }
-
-    /// Whether it came to its end and found nothing.
-    pub(crate) const fn is_clean(&self) -> bool {
-        self.ok
-    }
-
-    /// How long it took.
-    pub(crate) const fn seconds(&self) -> f64 {
-        self.seconds
-    }
 }
 
 /// Makes every check on the history at `path`; `epochs`: the maps that were in force.
 ///
 /// # Errors
 /// If it cannot be read.
-pub(crate) fn check_history(
-    path: &Path,
-    epochs: &Epochs,
-    pace: &Pace,
-) -> Result<Vec<Checked>, Trouble> {
+pub(crate) fn check_history(path: &Path, epochs: &Epochs, pace: &Pace) -> Result<Vec<Checked>> {
     let file = BufReader::new(File::open(path).map_err(at("open", path))?);
     let history = History::read(file);
     let history = history.map_err(|error| Trouble::broken(format!("the history: {error}")))?;
@@ -80,19 +68,9 @@ pub(crate) fn check_history(
     let mut checked: Vec<_> = CHECKS.iter().map(check).collect();
     let start = pace.now();
     let found = check_owners(&history.records, epochs);
-    checked.push(Checked {
-        check: "owners",
-        ok: found.is_ok(),
-        answers: found.as_ref().copied().unwrap_or_default(),
-        undecided: 0,
-        seconds: pace.now().saturating_sub(start).as_secs_f64(),
-        text: match found {
-            Ok(count) => {
-                format!("owners: {count} answers, each of the one group that had the slot")
-            }
-            Err(why) => format!("owners: {why}"),
-        },
-    });
+    let (ok, seconds) = (found.is_ok(), pace.now().saturating_sub(start).as_secs_f64());
+    let claim = "answers, each of the one group that had the slot";
+    checked.push(Checked { ok, seconds, ..Checked::counted("owners", found, claim) });
     Ok(checked)
 }
 
@@ -128,11 +106,7 @@ pub(crate) fn check_transactions(history: &sunstar_serial::History, pace: &Pace)
 ///
 /// # Errors
 /// If they differ, or do not get as far in time.
-pub(crate) fn compare_replicas(
-    cluster: &mut Cluster,
-    map: &Map,
-    pace: &Pace,
-) -> Result<usize, Trouble> {
+pub(crate) fn compare_replicas(cluster: &mut Cluster, map: &Map, pace: &Pace) -> Result<usize> {
     let positions = cluster.positions();
     let mut last = String::new();
     let compared = pace.wait_for("all replicas of each group apply the same", AGREED_MAX, || {
@@ -141,11 +115,11 @@ pub(crate) fn compare_replicas(
         last = format!("{answers:?}");
         compare(&answers, map)
     });
-    compared.map(|(_, count)| count).map_err(|trouble| trouble.with(&last))
+    compared.map_err(|trouble| trouble.with(&last))
 }
 
 /// `None`: not yet.
-fn compare(answers: &[NodeAnswer], map: &Map) -> Result<Option<usize>, Trouble> {
+fn compare(answers: &[NodeAnswer], map: &Map) -> Result<Option<usize>> {
     let divergences: u64 = answers.iter().map(NodeAnswer::divergences).sum();
     if divergences > 0 {
         return Err(Trouble::broken(format!("replicas differed from their majority: {answers:?}")));
@@ -162,7 +136,7 @@ fn compare(answers: &[NodeAnswer], map: &Map) -> Result<Option<usize>, Trouble> 
             && views.values().all(|view| {
                 view.applied_index == first.applied_index
                     && view.is_settled()
-                    && (info.group == META || view.epoch == map.epoch)
+                    && (info.group == SHARD_MASTER || view.epoch == map.epoch)
                     && view.arriving + view.leaving == 0
             });
         if !is_settled {
@@ -183,9 +157,6 @@ fn compare(answers: &[NodeAnswer], map: &Map) -> Result<Option<usize>, Trouble> 
     }
     Ok(Some(found.values().map(BTreeMap::len).sum()))
 }
-
-/// The shard master's group, which owns no slots and follows no epochs.
-const META: u32 = 0;
 
 const AGREED_MAX: Duration = Duration::from_mins(2);
 
@@ -212,13 +183,13 @@ mod tests {
         json!([node(1), node(2), node(3)])
     }
 
-    fn verdict(answers: Value) -> Result<Option<usize>, Trouble> {
+    fn verdict(answers: Value) -> Result<Option<usize>> {
         let answers: Vec<NodeAnswer> = serde_json::from_value(answers).expect("as nodes answer");
         compare(&answers, &map(4, &[(1, &[1, 2, 3], &[(0, 16_383)])]))
     }
 
     /// The same, with one field of the last node's replica of `group` otherwise.
-    fn with(group: usize, field: &str, value: Value) -> Result<Option<usize>, Trouble> {
+    fn with(group: usize, field: &str, value: Value) -> Result<Option<usize>> {
         let mut answers = healthy();
         answers[2]["status"]["cores"][0]["groups"][group][field] = value;
         verdict(answers)

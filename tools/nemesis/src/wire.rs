@@ -24,7 +24,7 @@ use rustix::time::Timespec;
 use crate::network::bridge;
 use crate::pace::Pace;
 use crate::tap;
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, at};
 
 /// How bad a wire is.
 #[derive(Clone, Copy, Debug)]
@@ -61,12 +61,7 @@ impl Wire {
     ///
     /// # Errors
     /// If the kernel refuses.
-    pub(crate) fn lay(
-        node: usize,
-        quality: Quality,
-        seed: u64,
-        pace: &Pace,
-    ) -> Result<Self, Trouble> {
+    pub(crate) fn lay(node: usize, quality: Quality, seed: u64, pace: &Pace) -> Result<Self> {
         let number = node + 1;
         let (here, there) = (format!("a{number}"), format!("b{number}"));
         let ends = [tap::open(&here)?, tap::open(&there)?];

@@ -24,7 +24,7 @@ use sunstar_testbed::resp::{Connection, Reply};
 use self::jobs::Jobs;
 use self::laps::Laps;
 use crate::transactions::{FINAL_MAX, generation_at};
-use crate::trouble::{Trouble, at};
+use crate::trouble::{Result, Trouble, at};
 use crate::verdict::Checked;
 
 const WORKERS: u64 = 4;
@@ -77,7 +77,7 @@ impl Workers {
         doors: &[SocketAddr],
         clock: Clock,
         flushes: bool,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self> {
         let mut random = Rng::with_seed(!seed);
         let start = |worker| {
             let (random, doors) = (random.fork(), doors.to_vec());
@@ -102,7 +102,7 @@ impl Workers {
     ///
     /// # Errors
     /// If a queue cannot be read.
-    pub(crate) fn finish(self) -> Result<Vec<Checked>, Trouble> {
+    pub(crate) fn finish(self) -> Result<Vec<Checked>> {
         let threads: Vec<_> = self.threads.into_iter().map(|(_, thread)| thread).collect();
         let mut workers = threads.into_iter().map(|it| it.join().expect("it ends by itself"));
         let mut all = workers.next().expect("there are some");
