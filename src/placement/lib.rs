@@ -18,18 +18,18 @@ mod amendment;
 mod balance;
 mod bounds;
 mod catalogue;
-mod chores;
 mod command;
 mod draft;
 mod error;
 mod forecast;
 mod former_owners;
 mod gathering;
+mod group_replacement;
 mod handovers;
+mod history;
 mod initial;
 mod layout;
 mod master;
-mod past;
 mod planner;
 mod planning;
 mod policy;
@@ -37,7 +37,7 @@ mod ranges;
 mod reconciliation;
 mod shard_map;
 mod step;
-mod succession;
+mod tasks;
 mod transition;
 
 pub use amendment::{AmendedGroup, MapAmendment};
@@ -47,14 +47,13 @@ pub use catalogue::{
     BackupStatus, Catalogue, CatalogueChange, Criteria, Failure, RESTORING_ERROR, Schedule, Stage,
     StoredBackup, duration, has_ignored_suffix,
 };
-pub use chores::Tasks;
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;
 pub use forecast::{CoreLoad, Forecast, NodeLoad};
 pub use handovers::{HANDOVER_RANGES_KEPT, HANDOVERS_KEPT, Handover};
+pub use history::{Change, HISTORY_ITEMS_MAX, ListDiff};
 pub use layout::Layout;
 pub use master::{Master, MasterParts};
-pub use past::{Change, HISTORY_ITEMS_MAX, ListDiff};
 pub use planner::Planner;
 pub use planning::{
     BackupWork, GroupUsage, Mismatch, NodeState, PlanStatus, RangeUsage, Request, Supervisor,
@@ -65,4 +64,5 @@ pub use ranges::SlotRange;
 pub use reconciliation::{HeldRange, Losses, Reconciliation, SlotInventory, State, slots_text};
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap};
 pub use step::{Action, Step};
+pub use tasks::Tasks;
 pub use transition::SlotTransition;

@@ -17,7 +17,7 @@ use sunstar_base::limits::AUTHOR_MAX;
 use sunstar_base::{ClusterVersion, GroupId, UserTable, WallTime};
 
 use super::draft::MapDraft;
-use super::past::MapHistory;
+use super::history::MapHistory;
 use super::{
     Catalogue, CatalogueChange, Change, Command, GroupInfo, Losses, MapParts, PlacementError,
     Policy, Reason, Refusal, ShardMap,

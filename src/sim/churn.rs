@@ -5,7 +5,7 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_reactor::{GroupOperation, Input};
 
 use super::faults::Fault;
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::world::World;
 
 /// The request ID bit that marks admin requests whose responses are ignored.

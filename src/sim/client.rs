@@ -20,9 +20,9 @@ use sunstar_client::{Command, Options};
 use sunstar_history::{Begun, Operation, Record};
 
 use super::calls::{self, OnceRetry, Purpose, RedisCall, WatchTransaction};
+use super::probes::Probe;
 use super::trials::Status;
 use super::verdict::Failure;
-use super::witness::Probe;
 use super::workload::{CommandGenerator, Workload};
 use super::world::{ClientEvent, World};
 

@@ -5,7 +5,7 @@ use sunstar_base::{CoreId, GroupId, Micros, NodeId, Slot};
 use sunstar_placement::META;
 use sunstar_reactor::{Input, PlacementOperation};
 
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::process::Core;
 use super::shape::Shape;
 use super::world::World;

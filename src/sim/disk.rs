@@ -19,8 +19,8 @@
 //! says so; `start`.
 
 mod contents;
+mod damage;
 mod end_mark;
-mod harm;
 mod map;
 mod rehome;
 mod segments;
@@ -36,7 +36,7 @@ mod tests;
 use std::collections::VecDeque;
 
 use contents::{SECTOR, chunks};
-pub use harm::{FilePosition, WriteFault};
+pub use damage::{FilePosition, WriteFault};
 use map::MapWriter;
 use segments::Segments;
 use snapshots::{SnapshotStep, SnapshotTask, Snapshots};

@@ -3,7 +3,7 @@
 use sunstar_base::{CoreId, NodeId, Time};
 
 use super::faults::Fault;
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::network::Route;
 
 /// A scheduled event. Packet arrivals are scheduled separately, by the network.

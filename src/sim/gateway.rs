@@ -13,12 +13,12 @@ use sunstar_resp::{
 };
 use sunstar_wire::pubsub::ToGateway;
 
-use super::letter::Queued;
+use super::environment::wire_of;
+use super::inbox::Queued;
 use super::network::WireId;
 use super::packet::Port;
 use super::process::{Core, Process};
 use super::sockets::Role;
-use super::surroundings::wire_of;
 use super::turn::IoContext;
 
 /// A placeholder address for both ends of every connection. The gateway only displays it.

@@ -11,10 +11,10 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
 use sunstar_reactor::ReplicaView;
 
+use super::environment::Environment;
 use super::event::Pid;
 use super::node::Node;
 use super::owners::SlotOwners;
-use super::surroundings::Environment;
 
 /// The observed history of all replicas, against which the invariants are checked.
 #[derive(Debug, Default)]

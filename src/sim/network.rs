@@ -20,9 +20,9 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Time};
 
 use super::hardware::BandwidthLimit;
+use super::network_conditions::{Quality, percent_chance};
 use super::packet::{Packet, Port};
 use super::schedule::Schedule;
-use super::weather::{Quality, percent_chance};
 
 /// The host that all clients are on.
 pub(super) const CLIENT_HOST: NodeId = NodeId(0);

@@ -9,20 +9,20 @@ use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{AdminAnswer, Input, Offline, Reactor, ReactorConfig, RecoverError};
 use sunstar_wal::Superblock;
 
+use super::bootstrapper::Bootstrapper;
 use super::clock::NodeClock;
 use super::disk::{
     Disk, DiskSpeed, Files, OpenError, Output, PowerLossDamage, RecoveredDisk, Settings,
 };
+use super::environment::Environment;
 use super::event::{Event, Pid};
 use super::hardware::{BandwidthLimit, InputMeter};
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
 use super::peers::stored;
 use super::process::{Core, Process};
-use super::seeker::Bootstrapper;
 use super::shape::Shape;
-use super::surroundings::Environment;
 use super::turn::{IoContext, TurnEnd};
 
 /// The cluster ID of the simulation's initial nodes.

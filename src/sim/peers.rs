@@ -5,7 +5,7 @@ use sunstar_peering::{Incarnations, Output, ReachedNode, Store};
 use sunstar_reactor::{Input, PeerSend};
 
 use super::disk::{Disk, FileName};
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::packet::Packet;
 use super::process::Process;
 use super::sockets::Role;

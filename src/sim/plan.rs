@@ -12,8 +12,8 @@ use sunstar_kv::Limits;
 use sunstar_raft::Lease;
 
 use super::gateway::GatewayConfig;
+use super::lasting_fault::Siege;
 use super::shape::Shape;
-use super::siege::Siege;
 use super::workload::Workload;
 
 /// A run's configuration, derived from its seed.

@@ -9,12 +9,12 @@ use sunstar_reactor::{Input, Reactor};
 use sunstar_resp::Transport;
 
 use super::costs::SentTraffic;
+use super::environment::Environment;
 use super::event::{CoreAddress, Event, Pid};
 use super::hardware::InputMeter;
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::network::WireId;
 use super::sockets::Socket;
-use super::surroundings::Environment;
 use super::turn::IoContext;
 
 /// The tick intervals of a busy and of an idle process.

@@ -18,24 +18,24 @@
 
 mod bank;
 mod cache;
-mod caller;
 mod client;
 mod collections;
 mod connection;
-mod leavers;
-mod ledger;
+mod half_close;
+mod observations;
 mod order;
-mod relay;
+mod pipelines;
 mod request;
 mod samplers;
 mod scripts;
+mod sender;
 
 pub(super) use bank::Bank;
 pub(super) use client::RedisClient;
 pub(super) use collections::CollectionClients;
-pub(super) use leavers::HalfCloseClients;
-pub(super) use ledger::Results;
-pub(super) use relay::Checker;
+pub(super) use half_close::HalfCloseClients;
+pub(super) use observations::Results;
+pub(super) use pipelines::Checker;
 pub(super) use request::is_refusal;
 pub(super) use samplers::Fuzzers;
 pub(super) use scripts::Scripts;

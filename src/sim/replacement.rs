@@ -12,7 +12,7 @@ use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
 
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::world::World;
 
 /// The request ID bit that marks admin requests for node replacement.

@@ -14,9 +14,9 @@
 //! election timeouts each group takes a write, every command gets an outcome, and in the end all replicas hold the
 //! same, and every slot is where the newest shard map has it.
 
-mod besieged;
 mod ending;
-mod leaving;
+mod half_close;
+mod lasting_fault;
 mod memory;
 mod redis;
 mod spreading;
@@ -35,11 +35,11 @@ use self::supervision::StateReporter;
 use self::trials::{LimitTester, TAGS};
 use super::client::{Client, Records};
 use super::faults::{Counts, Fault};
+use super::lasting_fault::{LastingFaultInjector, Siege};
 use super::plan::Plan;
 use super::redis::{
     Bank, Checker, CollectionClients, Fuzzers, HalfCloseClients, RedisClient, Results, Scripts,
 };
-use super::siege::{LastingFaultInjector, Siege};
 use super::verdict::{CommandCounts, Failure, Limits, Report};
 use super::workload::UNKNOWN_WRITES_MAX;
 use super::world::{ClientEvent, World};

@@ -6,9 +6,9 @@ use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
 use sunstar_raft::Lease;
 
 use super::hardware::Hardware;
+use super::network_conditions::Quality;
 use super::packet::Port;
 use super::trials::FILLER_BYTES;
-use super::weather::Quality;
 
 /// A memory limit that no run reaches.
 const AMPLE_MEMORY: u64 = 1 << 30;

@@ -8,12 +8,12 @@ use sunstar_peering::{Ending, InboundLink, check_batch, check_request};
 use sunstar_reactor::Input;
 use sunstar_wire::frame::{Frame, Scan, scan};
 
+use super::environment::{Environment, token};
 use super::gateway::ADDRESS;
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::network::{Side, WireId};
 use super::packet::{Packet, Port};
 use super::process::Process;
-use super::surroundings::{Environment, token};
 use super::turn::IoContext;
 
 /// One end of a connection.

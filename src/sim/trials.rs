@@ -21,9 +21,9 @@ use sunstar_client::{Outcome, Rejection, Reply};
 
 use self::load::Limit;
 pub(super) use self::load::{FILLER_BYTES, Payload, TIME_SLICES_MAX, filler_key};
+use super::probes::Violation;
 use super::redis::is_refusal;
 use super::shape::Shape;
-use super::witness::Violation;
 
 /// Runs the commands in its arguments, each of which ends in a semicolon, and replies as `EXEC` would.
 const EXEC_SCRIPT: &str = "local replies, command = {}, {}

@@ -10,10 +10,10 @@ use sunstar_wire::client::is_local;
 use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
+use super::environment::{Environment, wire_of};
 use super::event::Event;
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::process::Process;
-use super::surroundings::{Environment, wire_of};
 
 /// The maximum base duration of an event-loop turn, in µs.
 const TURN_MICROS_MAX: u64 = 50;

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sunstar_base::Micros;
 
-use super::siege::Siege;
+use super::lasting_fault::Siege;
 
 /// Options that select the kind of run or restrict it, for example to minimize a failure.
 ///

@@ -15,11 +15,11 @@ use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId, Time};
 use sunstar_placement::GroupInfo;
 use sunstar_reactor::{GroupMembers, GroupOperation};
 
+use super::fault_mix::DATA_LOSS_FAULTS;
 use super::faults::Fault;
 use super::node::UnmountedDisk;
 use super::peers::stored;
 use super::process::Process;
-use super::swarm::DATA_LOSS_FAULTS;
 use super::world::World;
 
 /// The mean interval between attempts to lose a disk. Most attempts are skipped as unsafe.

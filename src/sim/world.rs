@@ -15,19 +15,19 @@ use sunstar_reactor::Input;
 
 use super::client::client_of;
 use super::clock::NodeClock;
+use super::disk_damage::DiskRepairs;
+use super::environment::{Environment, flip_bit};
 use super::event::Event;
+use super::fault_mix::FaultMix;
 use super::faults::{Counts, Fault};
-use super::governor::MapAdmin;
-use super::illness::DiskRepairs;
+use super::inbox::Queued;
 use super::invariants::Invariants;
-use super::letter::Queued;
+use super::lasting_fault::FaultTargets;
+use super::map_admin::MapAdmin;
 use super::network::{CLIENT_HOST, Delivery, Network, Side, WireId};
 use super::node::{CLUSTER, Membership, Node};
 use super::packet::Packet;
 use super::shape::Shape;
-use super::siege::FaultTargets;
-use super::surroundings::{Environment, flip_bit};
-use super::swarm::FaultMix;
 use super::turn::TurnEnd;
 
 /// A simulated cluster with its clients' connections.

@@ -1,17 +1,17 @@
 //! The backup catalogue: the known backups, the backup schedule and retention.
 
-mod archivist;
 mod choice;
 mod list;
 mod location;
 mod retention;
+mod runner;
 #[cfg(test)]
 mod tests;
 
-pub use self::archivist::{BackupAccess, BackupRunner, Failure, RESTORING_ERROR};
 pub use self::choice::{BackupCandidates, Criteria, StoredBackup};
 pub use self::list::{
     BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, duration,
 };
 pub use self::location::{BackupName, has_ignored_suffix};
 pub use self::retention::Stage;
+pub use self::runner::{BackupAccess, BackupRunner, Failure, RESTORING_ERROR};

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use sunstar_base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT};
 
+use super::capacity::{Facts, Ratio};
 use super::check::{Initiator, Violation, check_safety};
 use super::evacuation;
 use super::refit::{Options, improve};
-use super::room::{Facts, Ratio};
 use crate::balance::assign_evenly;
 use crate::draft::MapDraft;
 use crate::{Action, Command, GroupInfo, Layout, MapAmendment, Master, Step};

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::admission::View;
+use super::capacity::Ratio;
 use super::check::{Initiator, check_safety};
+use super::cluster_state::{COPY_DELAY, Footprint, PlanInput, Proposal};
+use super::formatting::{join, mebibytes};
 use super::group_size::split_largest;
-use super::room::Ratio;
-use super::situation::{COPY_DELAY, Footprint, PlanInput, Proposal};
 use super::split::{GroupSplit, with_member_replaced};
-use super::words::{join, mebibytes};
 use crate::{Action, Command, GroupInfo, Layout, MapAmendment};
 
 /// The tolerated difference in memory use between two nodes, in percent and in bytes.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::room::{FULL_PERCENT, Facts};
-use super::words::mebibytes;
+use super::capacity::{FULL_PERCENT, Facts};
+use super::formatting::mebibytes;
 use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, ShardMap};
 

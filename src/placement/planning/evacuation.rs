@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId};
 
+use super::capacity::Facts;
 use super::check::non_lane_groups;
-use super::room::Facts;
 use super::split::{GroupSplit, with_member_replaced};
 use crate::draft::MapDraft;
 use crate::{Action, Command, GroupInfo, Policy, ShardMap, Step};

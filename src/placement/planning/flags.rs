@@ -2,7 +2,7 @@
 
 use super::admission::{adjust, admit_step};
 use super::check::Initiator;
-use super::situation::{Health, PlanInput};
+use super::cluster_state::{Health, PlanInput};
 use crate::{Command, Overrides, PolicyChange};
 
 /// Returns the changed flags on which all nodes agree, ignoring nodes that are down.

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{CoreId, GroupId, NodeId};
 
-use super::situation::{COPY_DELAY, Health, PlanInput, Proposal};
+use super::cluster_state::{COPY_DELAY, Health, PlanInput, Proposal};
+use super::formatting::{join, mebibytes};
 use super::split::{GroupSplit, may_move_slots};
-use super::words::{join, mebibytes};
 use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 
 /// The default size limit of a group once the slots are spread. A core loads this much in about a minute.

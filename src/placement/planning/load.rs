@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, NodeId};
 
-use super::situation::{Health, PlanInput, Proposal};
+use super::cluster_state::{Health, PlanInput, Proposal};
 use super::split;
 use crate::{Action, GroupInfo};
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, NodeId};
 
+use super::cluster_state::Health;
+use super::formatting::join;
 use super::report::{Mismatch, NodeState};
-use super::situation::Health;
-use super::words::join;
 use crate::ShardMap;
 
 /// How a node's actual membership in a group differs from the map.

@@ -12,12 +12,15 @@
 //! partition or an upgrade, none that fails the `check`, and none that undoes a recent one while memory is ample.
 
 mod admission;
+mod backup_tasks;
 mod bytes;
+mod capacity;
 mod check;
-mod chores;
+mod cluster_state;
 mod evacuation;
 mod evictable;
 mod flags;
+mod formatting;
 mod group_size;
 mod load;
 mod members;
@@ -26,18 +29,15 @@ mod reads;
 mod refit;
 mod repair;
 mod report;
-mod room;
-mod situation;
 mod sizes;
 mod split;
 mod supervisor;
 #[cfg(test)]
 mod tests;
-mod words;
 mod zones;
 
 pub use admission::View;
 pub use check::Violation;
+pub use formatting::mebibytes;
 pub use report::{BackupWork, GroupUsage, Mismatch, NodeState, PlanStatus, RangeUsage};
 pub use supervisor::{Request, Supervisor, Verdict};
-pub use words::mebibytes;

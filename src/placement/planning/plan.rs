@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use sunstar_base::{Micros, NodeId};
 
 use super::admission::admit_step;
-use super::room::Ratio;
-use super::situation::{Health, PlanInput, Proposal};
-use super::words::join;
+use super::capacity::Ratio;
+use super::cluster_state::{Health, PlanInput, Proposal};
+use super::formatting::join;
 use super::{bytes, group_size, load, members, repair, zones};
 use crate::{Command, GroupInfo, META, Step};
 

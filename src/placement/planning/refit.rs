@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId};
 
+use super::capacity::{Facts, Ratio};
 use super::check::{members, non_lane_groups};
-use super::room::{Facts, Ratio};
 use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, Policy, ShardMap};
 

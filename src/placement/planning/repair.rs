@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId};
 
+use super::cluster_state::{COPY_DELAY, Health, MoveBatch, PlanInput, Proposal};
 use super::evacuation::{self, Evacuation};
-use super::situation::{COPY_DELAY, Health, MoveBatch, PlanInput, Proposal};
-use super::words::join;
+use super::formatting::join;
 use crate::{Action, GroupInfo, Reason, duration};
 
 /// Node failures within this many seconds of each other are assumed to have the same cause.

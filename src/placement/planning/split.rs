@@ -2,8 +2,8 @@
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::room::Facts;
-use super::words::{join, mebibytes};
+use super::capacity::Facts;
+use super::formatting::{join, mebibytes};
 use crate::{Action, FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, Policy, ShardMap};
 
 /// Splitting adds no group once the cluster has this many per node, not counting its initial groups.

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
 use super::admission::{Adjusted, View, adjust, admit_step};
+use super::capacity::{Capacity, Facts};
 use super::check::{Initiator, Violation, copies_slots, members};
+use super::cluster_state::{Health, PlanInput};
 use super::evictable::EvictionEstimate;
+use super::formatting::join;
 use super::plan::{Checked, Plan};
 use super::repair::CORRELATION_WINDOW_S;
 use super::report::{GroupUsage, NodeState, PlanStatus};
-use super::room::{Capacity, Facts};
-use super::situation::{Health, PlanInput};
 use super::sizes::ReportedSizes;
-use super::words::join;
-use super::{chores, flags};
+use super::{backup_tasks, flags};
 use crate::{Command, Layout, ShardMap, Tasks, duration};
 
 /// How long a node's report stays valid. Nodes send one every two seconds.
@@ -142,8 +142,11 @@ impl Supervisor {
         let situation = self.cluster_state(now, wall, seat, &facts);
         let (plan, outlook) = Self::plan_status(&situation);
         // A new leader assigns no tasks at first, because it does not yet know whether a backup is in progress.
-        let chores =
-            if self.is_warmed_up(now) { chores::assign_tasks(&situation) } else { BTreeMap::new() };
+        let chores = if self.is_warmed_up(now) {
+            backup_tasks::assign_tasks(&situation)
+        } else {
+            BTreeMap::new()
+        };
         let change = flags::policy_change(&situation);
         let is_paused = seat.master.policy().is_paused;
         (self.status, self.tasks) = (outlook, chores);
@@ -306,7 +309,7 @@ impl Supervisor {
                 .view
                 .master
                 .catalogue()
-                .status(chores::last_failure(situation), situation.now.0 / 1_000),
+                .status(backup_tasks::last_failure(situation), situation.now.0 / 1_000),
             chores: Tasks::default(),
         };
         (plan, outlook)

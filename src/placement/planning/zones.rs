@@ -2,8 +2,8 @@
 
 use sunstar_base::{GroupId, Micros, NodeId};
 
-use super::situation::{MoveBatch, PlanInput, Proposal};
-use super::words::join;
+use super::cluster_state::{MoveBatch, PlanInput, Proposal};
+use super::formatting::join;
 use crate::{Action, GroupInfo};
 
 /// Moves replicas to zones that have fewer replicas of the same group.

@@ -5,10 +5,10 @@ use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_reactor::MasterRequest;
 
 use super::{Host, Instance, LifecycleRun, failure};
+use crate::bootstrapper::Bootstrapper;
 use crate::node::Identity;
 use crate::process::Process;
 use crate::reports::node_report;
-use crate::seeker::Bootstrapper;
 use crate::shape::node_info;
 use crate::verdict::Failure;
 use crate::world::World;

@@ -6,7 +6,7 @@ use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
 use sunstar_reactor::{AdminOutcome, GroupOperation, GroupReason, Input, PlacementOperation};
 
 use super::{Cluster, Host, Instance, LifecycleRun};
-use crate::letter::Queued;
+use crate::inbox::Queued;
 use crate::verdict::Failure;
 use crate::world::World;
 

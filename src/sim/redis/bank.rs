@@ -16,7 +16,7 @@
 //! all start together, on the same kind of operation, and do not pause. Their slots are those of the other clients' hot
 //! keys, so those clients' checks also cover locked slots.
 
-mod business;
+mod operations;
 
 use std::collections::BTreeSet;
 
@@ -24,10 +24,10 @@ use fastrand::Rng;
 use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 
-use self::business::{Activity, ELEMENT_COUNT, Expected, KeyPrefixes, RoundKind};
-use super::caller::RetryingSender;
-use super::ledger::Results;
-use crate::witness::Violation;
+use self::operations::{Activity, ELEMENT_COUNT, Expected, KeyPrefixes, RoundKind};
+use super::observations::Results;
+use super::sender::RetryingSender;
+use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
 
 /// The number of bank clients. It exceeds the usual node count, so that some share a gateway.

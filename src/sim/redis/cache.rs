@@ -14,8 +14,8 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_client::Reply;
 
-use super::ledger::Results;
-use crate::witness::Violation;
+use super::observations::Results;
+use crate::probes::Violation;
 use crate::world::World;
 
 /// The values that a connection has read and that were not invalidated since.

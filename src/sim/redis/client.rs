@@ -7,14 +7,14 @@ use sunstar_history::{Begun, Operation, Outcome, Record};
 
 use super::cache::Cache;
 use super::connection::{Connection, PendingReply};
-use super::ledger::Results;
+use super::observations::Results;
 use super::request::{Form, Request, encode, is_refusal};
 use crate::client::{LOCAL_ID_BITS, Records};
+use crate::environment::flip_bit;
 use crate::node::Membership;
 use crate::packet::Port;
+use crate::probes::Violation;
 use crate::process::Process;
-use crate::surroundings::flip_bit;
-use crate::witness::Violation;
 use crate::workload::{CommandGenerator, Workload};
 use crate::world::{ClientEvent, World};
 

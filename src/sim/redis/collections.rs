@@ -18,9 +18,9 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
-use super::caller::RetryingSender;
-use super::ledger::Results;
-use crate::witness::Violation;
+use super::observations::Results;
+use super::sender::RetryingSender;
+use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
 
 /// The private collection of each client.

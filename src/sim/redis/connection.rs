@@ -7,7 +7,7 @@ use sunstar_client::Reply;
 use sunstar_wire::resp::{ReadError, Reader, Token};
 
 use super::cache::Cache;
-use super::ledger::Results;
+use super::observations::Results;
 use super::request::{Form, Request, encode};
 use crate::world::World;
 

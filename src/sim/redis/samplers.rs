@@ -17,9 +17,9 @@ use sunstar_generator::{self as generator, Sample};
 use sunstar_kv::{Command, Machine, Operation, Position};
 
 use super::bank::{NOT_READY_ERRORS, PAUSES_PER_ROUND};
-use super::caller::RetryingSender;
-use super::ledger::Results;
-use crate::witness::Violation;
+use super::observations::Results;
+use super::sender::RetryingSender;
+use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
 
 const FUZZER_COUNT: u64 = 2;

@@ -12,11 +12,11 @@ use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_kv::Limits;
 
-use super::caller::RetryingSender;
-use super::ledger::Results;
+use super::observations::Results;
+use super::sender::RetryingSender;
 use crate::plan::HIGH_WORK_LIMIT;
+use crate::probes::Violation;
 use crate::trials::TIME_SLICES_MAX;
-use crate::witness::Violation;
 use crate::world::{ClientEvent, World};
 
 const KEYS: [&str; 2] = ["runs{one}", "traces{one}"];

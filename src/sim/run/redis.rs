@@ -4,9 +4,9 @@ use sunstar_base::{Micros, Time};
 use sunstar_history::Operation;
 
 use super::Run;
+use crate::lasting_fault::Siege;
 use crate::process::Process;
 use crate::redis::{Bank, Checker, CollectionClients, Fuzzers, RedisClient, Scripts};
-use crate::siege::Siege;
 use crate::verdict::Failure;
 use crate::workload::REDIS_LIST;
 use crate::world::ClientEvent;

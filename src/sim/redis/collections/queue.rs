@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use sunstar_base::Time;
 
-use crate::witness::Violation;
+use crate::probes::Violation;
 
 /// The time from a command's first attempt to its reply.
 type TimeSpan = Range<Time>;

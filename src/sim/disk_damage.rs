@@ -10,10 +10,10 @@ use sunstar_placement::ShardMap;
 use super::atlas::{DamageTracker, DiskDamage, Progress};
 use super::disk::{OpenError, WriteFault};
 use super::event::Event;
+use super::fault_mix::period;
 use super::faults::Fault;
 use super::node::{Membership, StartError};
 use super::replacement::Replacements;
-use super::swarm::period;
 use super::volumes::Volumes;
 use super::world::World;
 

@@ -8,9 +8,9 @@ use sunstar_reactor::map_bytes::decode_map;
 use sunstar_wire::frame::{Scan, scan};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
+use super::environment::Environment;
 use super::network::{Side, WireId};
 use super::packet::{Packet, Port};
-use super::surroundings::Environment;
 
 /// How long the other end may take to send its greeting or its answer.
 const RESPONSE_TIMEOUT: Micros = Micros::from_secs(1);

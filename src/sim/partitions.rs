@@ -3,9 +3,9 @@
 use sunstar_base::{Micros, NodeId};
 
 use super::event::{Event, FaultEnd};
+use super::fault_mix::period;
 use super::faults::Fault;
 use super::network::{CLIENT_HOST, Route};
-use super::swarm::period;
 use super::world::World;
 
 /// The range of a partition's duration.

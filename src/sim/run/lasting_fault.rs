@@ -2,9 +2,9 @@
 
 use sunstar_base::{Micros, Slot, Time};
 
-use super::super::siege::{LastingFaultInjector, Siege, WARM_UP};
+use super::super::lasting_fault::{LastingFaultInjector, Siege, WARM_UP};
+use super::super::probes::{Guarantee, Probe};
 use super::super::verdict::Failure;
-use super::super::witness::{Guarantee, Probe};
 use super::{NEVER, Run};
 
 /// The minimum time from the last map change to the end of the fault, which exposes permanently frozen slots.

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Micros, NodeId, WallTime};
 
 use super::admission::View;
+use super::capacity::{Facts, Ratio};
 use super::check::non_lane_groups;
+use super::formatting::{join, join_truncated};
 use super::report::{GroupUsage, NodeState};
-use super::room::{Facts, Ratio};
 use super::split::with_member_replaced;
-use super::words::{join, join_truncated};
 use crate::draft::MapDraft;
 use crate::{Action, Change, Command, GroupInfo, META, Policy, Reason, ShardMap, Step};
 

@@ -7,7 +7,7 @@ use sunstar_base::{ConnectionId, NodeId};
 use sunstar_client::Reply;
 
 use super::connection::{Connection, PendingReply};
-use super::ledger::Results;
+use super::observations::Results;
 use crate::client::LOCAL_ID_BITS;
 use crate::packet::Port;
 use crate::world::{ClientEvent, World};

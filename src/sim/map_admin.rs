@@ -19,12 +19,12 @@ use sunstar_reactor::{
 
 use super::clock::NodeClock;
 use super::event::Event;
+use super::fault_mix::period;
 use super::faults::Fault;
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::node::{Membership, Node};
 use super::process::Process;
 use super::shape::node_info;
-use super::swarm::period;
 use super::world::World;
 
 /// The request ID bit that marks requests to change the shard map.

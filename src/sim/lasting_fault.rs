@@ -14,9 +14,9 @@ use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, SlotSet, Time};
 use sunstar_placement::{GroupInfo, META};
 use sunstar_reactor::PlacementOperation;
 
+use super::fault_mix::period;
 use super::faults::Fault;
 use super::network::Route;
-use super::swarm::period;
 use super::world::World;
 
 /// The longest that a slot may be served by no group.

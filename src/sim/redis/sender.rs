@@ -6,7 +6,7 @@ use sunstar_client::Reply;
 use sunstar_commands::Command;
 
 use super::connection::{Connection, PendingReply};
-use super::ledger::Results;
+use super::observations::Results;
 use super::request::is_refusal;
 use crate::client::LOCAL_ID_BITS;
 use crate::node::Membership;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use sunstar_base::NodeId;
 
+use super::cluster_state::{Health, PlanInput};
 use super::report::BackupWork;
-use super::situation::{Health, PlanInput};
 use crate::Tasks;
 
 /// Seconds before a failed backup is retried on any node, and on the node that failed; at most the backup period.

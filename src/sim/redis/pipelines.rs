@@ -12,11 +12,11 @@ use sunstar_client::Reply;
 use sunstar_placement::Layout;
 
 use super::connection::{Connection, PendingReply};
-use super::ledger::Results;
+use super::observations::Results;
 use crate::client::LOCAL_ID_BITS;
 use crate::node::Membership;
 use crate::packet::Port;
-use crate::witness::Violation;
+use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
 
 const CLIENT_COUNT: usize = 3;

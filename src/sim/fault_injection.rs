@@ -8,13 +8,13 @@ use sunstar_reactor::Input;
 use super::clock::ACCURATE_RATE;
 use super::disk::WriteFault;
 use super::event::{Event, FaultEnd, Pid};
+use super::fault_mix::period;
 use super::faults::{Counts, Fault};
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::network::PacketFaults;
+use super::network_conditions::Quality;
 use super::node::{Membership, Node};
 use super::process::Process;
-use super::swarm::period;
-use super::weather::Quality;
 use super::world::World;
 
 /// The range of a crashed process's downtime.

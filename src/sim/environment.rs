@@ -5,10 +5,10 @@ use std::rc::Rc;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 
-use super::ambushes::CommitDelays;
+use super::commit_delays::CommitDelays;
 use super::event::{CoreAddress, Event, Pid};
 use super::gateway::GatewayConfig;
-use super::letter::Queued;
+use super::inbox::Queued;
 use super::network::{Network, Side, WireId};
 use super::packet::{Packet, Port};
 use super::schedule::Schedule;
