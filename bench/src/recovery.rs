@@ -95,7 +95,7 @@ fn fill(options: &Options, node: &Nodes, data: &Path) -> Result<(), BenchError> 
         let load = LoadOptions {
             targets: vec![node.targets()],
             workload: Workload::Put,
-            keys: options.data / options.value_size as u64,
+            key_count: options.data / options.value_size as u64,
             value_size: options.value_size,
             duration: Micros::from_secs(2),
             seed,

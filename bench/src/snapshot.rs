@@ -125,7 +125,7 @@ fn fill(options: &Options, cluster: &Nodes) -> Result<(), BenchError> {
 fn load(options: &Options, cluster: &Nodes) -> LoadOptions {
     LoadOptions {
         targets: cluster.targets().split(',').map(str::to_owned).collect(),
-        keys: options.data / options.data_value_size as u64,
+        key_count: options.data / options.data_value_size as u64,
         preload: false,
         ..LoadOptions::default()
     }

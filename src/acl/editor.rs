@@ -28,38 +28,38 @@ pub type EditAnswer = Result<usize, String>;
 /// A node's queue of edits to the users and settings. `A` identifies the requester of an edit.
 #[derive(Debug)]
 pub struct Editor<A> {
-    catalogue: LookupFn,
+    commands: LookupFn,
     /// Random bytes that become the cluster's node key if this node stores the first table.
     key_seed: [u8; 32],
     /// The pending edits. The first one is in progress.
-    queue: VecDeque<Job<A>>,
+    queue: VecDeque<EditJob<A>>,
     /// The number of the latest proposal.
-    attempt: u64,
+    proposal: u64,
     /// The earliest time for the next automatic edit of settings, so that a failing one is not retried on every tick.
     retry_at: Time,
 }
 
 #[derive(Debug)]
-struct Job<A> {
+struct EditJob<A> {
     /// The requester; `None` for an automatic edit that stores the initial password or pre-upgrade settings if they are
     /// missing.
     requester: Option<A>,
     author: String,
     edit: Edit,
     deadline: Time,
-    stage: Stage,
+    stage: EditStage,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum EditStage {
     /// The edit has certainly not been applied, and waits to be proposed.
     Waiting {
         not_before: Time,
         last_error: String,
     },
     Proposed {
-        at: Time,
-        deleted: usize,
+        proposed_at: Time,
+        deleted_users: usize,
     },
     Done(usize),
 }
@@ -75,19 +75,21 @@ pub enum EditorOutput<A> {
 
 impl<A> Editor<A> {
     /// Creates an editor. `key_seed` must be cryptographically secure random bytes.
-    pub const fn new(catalogue: LookupFn, key_seed: [u8; 32]) -> Self {
-        Self { catalogue, key_seed, queue: VecDeque::new(), attempt: 0, retry_at: Time(0) }
+    pub const fn new(commands: LookupFn, key_seed: [u8; 32]) -> Self {
+        Self { commands, key_seed, queue: VecDeque::new(), proposal: 0, retry_at: Time(0) }
     }
 
     /// Queues an edit.
-    pub fn request(&mut self, asker: A, author: String, edit: Edit, now: Time) {
+    pub fn enqueue(&mut self, asker: A, author: String, edit: Edit, now: Time) {
         self.push(Some(asker), author, edit, now);
     }
 
     /// Queues an edit that stores settings which are in effect but not stored, unless the table has any of them by
     /// then. Call it repeatedly until they are stored.
     pub fn auto_store_settings(&mut self, settings: ClusterSettings, guard: &Acl, now: Time) {
-        if self.queue.is_empty() && now >= self.retry_at && guard.freshness() == Freshness::Current
+        if self.queue.is_empty()
+            && now >= self.retry_at
+            && guard.users_freshness() == Freshness::Current
         {
             self.retry_at = now + EDIT_TIMEOUT;
             self.push(None, "the upgrade".to_owned(), Edit::Configure(settings), now);
@@ -96,12 +98,12 @@ impl<A> Editor<A> {
 
     /// Handles the shard master's result for a proposal. An error means that it was not and will not be applied.
     pub fn handle_result(&mut self, attempt: u64, answer: Result<(), String>, now: Time) {
-        if let Some(job) = self.queue.front_mut().filter(|_| attempt == self.attempt)
-            && let Stage::Proposed { deleted, .. } = job.stage
+        if let Some(job) = self.queue.front_mut().filter(|_| attempt == self.proposal)
+            && let EditStage::Proposed { deleted_users, .. } = job.stage
         {
             job.stage = match answer {
-                Ok(()) => Stage::Done(deleted),
-                Err(last_error) => Stage::Waiting { not_before: now + RETRY_AFTER, last_error },
+                Ok(()) => EditStage::Done(deleted_users),
+                Err(last_error) => EditStage::Waiting { not_before: now + RETRY_AFTER, last_error },
             };
         }
     }
@@ -112,28 +114,28 @@ impl<A> Editor<A> {
         loop {
             let job = self.queue.front_mut()?;
             let answer = match job.stage {
-                Stage::Done(deleted) => job.audit_outcome("done", Ok(deleted)),
-                Stage::Proposed { at, .. } if now >= at + EDIT_TIMEOUT => {
+                EditStage::Done(deleted_users) => job.audit_outcome("done", Ok(deleted_users)),
+                EditStage::Proposed { proposed_at, .. } if now >= proposed_at + EDIT_TIMEOUT => {
                     job.audit_outcome("unknown", Err(UNKNOWN_OUTCOME_ERROR.to_owned()))
                 }
-                Stage::Waiting { last_error: ref obstacle, .. } if now >= job.deadline => {
-                    Err(format!("TRYAGAIN the {} were not changed: {obstacle}", job.edit.subject()))
-                }
-                Stage::Waiting { .. } if job.is_superseded(guard.users()) => Ok(0),
-                Stage::Waiting { not_before, .. }
-                    if now >= not_before && guard.freshness() == Freshness::Current =>
+                EditStage::Waiting { last_error: ref obstacle, .. } if now >= job.deadline => Err(
+                    format!("TRYAGAIN the {} were not changed: {obstacle}", job.edit.target_name()),
+                ),
+                EditStage::Waiting { .. } if job.is_superseded(guard.users()) => Ok(0),
+                EditStage::Waiting { not_before, .. }
+                    if now >= not_before && guard.users_freshness() == Freshness::Current =>
                 {
-                    match guard.users().apply(&job.edit, self.catalogue, self.key_seed) {
-                        Ok((bytes, deleted)) => {
-                            job.stage = Stage::Proposed { at: now, deleted };
-                            self.attempt += 1;
+                    match guard.users().apply(&job.edit, self.commands, self.key_seed) {
+                        Ok((bytes, deleted_users)) => {
+                            job.stage = EditStage::Proposed { proposed_at: now, deleted_users };
+                            self.proposal += 1;
                             let table = UserTable { version: guard.users().version + 1, bytes };
-                            return Some(EditorOutput::Propose(self.attempt, table));
+                            return Some(EditorOutput::Propose(self.proposal, table));
                         }
                         Err(error) => Err(error),
                     }
                 }
-                Stage::Waiting { .. } | Stage::Proposed { .. } => return None,
+                EditStage::Waiting { .. } | EditStage::Proposed { .. } => return None,
             };
             if let Some(asker) = self.queue.pop_front().and_then(|job| job.requester) {
                 return Some(EditorOutput::Answer(asker, answer));
@@ -146,7 +148,7 @@ impl<A> Editor<A> {
     fn store_first_password(&mut self, guard: &Acl, now: Time) {
         if self.queue.is_empty()
             && !guard.users().is_stored
-            && guard.policy().first_password.is_some()
+            && guard.login_policy().first_password.is_some()
         {
             self.push(
                 None,
@@ -160,12 +162,18 @@ impl<A> Editor<A> {
     fn push(&mut self, requester: Option<A>, author: String, edit: Edit, now: Time) {
         let last_error =
             "this node reaches no majority, or waited for an earlier change".to_owned();
-        let stage = Stage::Waiting { not_before: now, last_error };
-        self.queue.push_back(Job { requester, author, edit, deadline: now + EDIT_TIMEOUT, stage });
+        let stage = EditStage::Waiting { not_before: now, last_error };
+        self.queue.push_back(EditJob {
+            requester,
+            author,
+            edit,
+            deadline: now + EDIT_TIMEOUT,
+            stage,
+        });
     }
 }
 
-impl<A> Job<A> {
+impl<A> EditJob<A> {
     /// Whether this is an automatic edit whose value another edit has stored meanwhile.
     fn is_superseded(&self, users: &Users) -> bool {
         match &self.edit {

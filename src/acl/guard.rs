@@ -17,7 +17,7 @@ const NODE_USER: &[u8] = b"sunstar node";
 
 /// A node's local authentication settings.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy {
+pub struct LoginPolicy {
     /// While the default user needs no password, serve only the loopback interface.
     pub protected_mode: bool,
     /// The default user's password until a table is stored.
@@ -29,7 +29,7 @@ pub struct Policy {
 /// One core's ACL state: the users, the login throttle and the log of denials.
 #[derive(Debug)]
 pub struct Acl {
-    policy: Policy,
+    policy: LoginPolicy,
     users: Users,
     freshness: Freshness,
     throttle: Throttle,
@@ -37,7 +37,7 @@ pub struct Acl {
     pub log: Log,
 }
 
-/// A connection's authenticated user. Pass it to [`Acl::refresh`] whenever the guard changes.
+/// A connection's authenticated user. Pass it to [`Acl::refresh`] whenever the ACL state changes.
 #[derive(Clone, Debug)]
 pub struct Login {
     user: Rc<User>,
@@ -53,9 +53,9 @@ pub struct Login {
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum LoginError {
     #[error("NOAUTH Authentication required.")]
-    Missing,
+    NoCredentials,
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
-    Wrong,
+    Invalid,
     #[error("TRYAGAIN too many wrong passwords from this address: wait a second")]
     Throttled,
     #[error(
@@ -69,10 +69,10 @@ pub enum LoginError {
          computers, give a node a --password-file, or send 'ACL SETUSER default >password' from the loopback \
          interface. To serve everybody without a password, start Sunstar with --protected-mode=false."
     )]
-    Protected,
+    ProtectedMode,
 }
 
-impl Default for Policy {
+impl Default for LoginPolicy {
     fn default() -> Self {
         Self { protected_mode: false, first_password: None, wrong_passwords_per_second: 10 }
     }
@@ -80,13 +80,13 @@ impl Default for Policy {
 
 impl Acl {
     /// Creates the ACL state of a core that has no stored table of users yet.
-    pub fn new(policy: Policy, freshness: Freshness) -> Self {
+    pub fn new(policy: LoginPolicy, freshness: Freshness) -> Self {
         let users = Users::initial(policy.first_password);
         Self { policy, users, freshness, throttle: Throttle::default(), log: Log::default() }
     }
 
     /// Replaces the node's authentication settings after a reload.
-    pub fn set_policy(&mut self, policy: Policy) {
+    pub fn set_login_policy(&mut self, policy: LoginPolicy) {
         self.policy = policy;
         self.users = self.users.clone().with_first_password(policy.first_password);
     }
@@ -111,7 +111,7 @@ impl Acl {
     }
 
     /// Returns the node's local authentication settings.
-    pub const fn policy(&self) -> &Policy {
+    pub const fn login_policy(&self) -> &LoginPolicy {
         &self.policy
     }
 
@@ -121,19 +121,20 @@ impl Acl {
     }
 
     /// Returns whether this core's table of users is known to be current.
-    pub const fn freshness(&self) -> Freshness {
+    pub const fn users_freshness(&self) -> Freshness {
         self.freshness
     }
 
     /// Whether a connection needs no password.
-    pub fn is_open(&self) -> bool {
-        self.users.default_user().accepts(None)
+    pub fn needs_no_password(&self) -> bool {
+        self.users.default_user().accepts_password(None)
     }
 
     /// Whether the node is configured with an initial password that the default user does not require or accept.
     pub fn ignores_first_password(&self) -> bool {
         let given = self.policy.first_password;
-        given.is_some() && (self.is_open() || !self.users.default_user().accepts(given))
+        given.is_some()
+            && (self.needs_no_password() || !self.users.default_user().accepts_password(given))
     }
 
     /// The name and password under which this node forwards commands.
@@ -143,18 +144,20 @@ impl Acl {
 
     /// Whether protected mode keeps this address out.
     pub fn blocks_ip(&self, address: IpAddr) -> bool {
-        self.policy.protected_mode && self.is_open() && !address.to_canonical().is_loopback()
+        self.policy.protected_mode
+            && self.needs_no_password()
+            && !address.to_canonical().is_loopback()
     }
 
     /// The login of a connection that has given no password, if it needs none.
-    pub fn anonymous(&self) -> Option<Login> {
-        self.verify(DEFAULT_USER, None)
+    pub fn anonymous_login(&self) -> Option<Login> {
+        self.verify_password(DEFAULT_USER, None)
     }
 
     /// Checks a name and password.
     ///
     /// # Errors
-    /// `Wrong`, which the caller logs; `Throttled`; or `Outdated`.
+    /// `Invalid`, which the caller logs; `Throttled`; or `Outdated`.
     pub fn log_in(
         &mut self,
         (name, password): (&[u8], &[u8]),
@@ -171,10 +174,10 @@ impl Acl {
         if self.throttle.is_throttled(source, now) && !is_unguessable {
             return Err(LoginError::Throttled);
         }
-        self.verify(name, Some(Digest::of(password))).ok_or_else(|| {
+        self.verify_password(name, Some(Digest::new(password))).ok_or_else(|| {
             self.throttle.record_failure(source, now, self.policy.wrong_passwords_per_second);
             if self.freshness == Freshness::Current {
-                LoginError::Wrong
+                LoginError::Invalid
             } else {
                 LoginError::Outdated
             }
@@ -185,17 +188,17 @@ impl Acl {
     ///
     /// # Errors
     /// If the connection is rejected.
-    pub fn admit(
+    pub fn handshake(
         &mut self,
         credentials: Option<(&[u8], &[u8])>,
         from: IpAddr,
         now: Time,
     ) -> Result<Login, LoginError> {
         match credentials {
-            _ if self.blocks_ip(from) => Err(LoginError::Protected),
+            _ if self.blocks_ip(from) => Err(LoginError::ProtectedMode),
             Some(credentials) => self.log_in(credentials, from, now),
             None if self.freshness == Freshness::Outdated => Err(LoginError::Outdated),
-            None => self.anonymous().ok_or(LoginError::Missing),
+            None => self.anonymous_login().ok_or(LoginError::NoCredentials),
         }
     }
 
@@ -204,7 +207,7 @@ impl Acl {
     pub fn refresh(&self, login: &Login) -> Option<Login> {
         let User { name, created_version, .. } = &*login.user;
         if login.is_provisional || name == NODE_USER {
-            return self.verify(name, login.password);
+            return self.verify_password(name, login.password);
         }
         let user = self.users.get(name).filter(|user| user.created_version == *created_version)?;
         Some(Login { user: user.clone(), is_unrestricted: user.is_unrestricted(), ..*login })
@@ -215,15 +218,15 @@ impl Acl {
         SessionCipher::new(&self.users.node_key, user)
     }
 
-    fn verify(&self, name: &[u8], password: Option<Digest>) -> Option<Login> {
+    fn verify_password(&self, name: &[u8], password: Option<Digest>) -> Option<Login> {
         let user = match name {
             NODE_USER => {
-                Rc::new(User::unrestricted(name, 0, Some(Digest::of(&self.users.node_key.0))))
+                Rc::new(User::unrestricted(name, 0, Some(Digest::new(&self.users.node_key.0))))
             }
             _ => self.users.get(name)?.clone(),
         };
         let is_provisional = self.freshness != Freshness::Current;
-        user.accepts(password).then(|| Login {
+        user.accepts_password(password).then(|| Login {
             is_unrestricted: user.is_unrestricted(),
             user,
             password,

@@ -26,10 +26,10 @@ mod users;
 
 pub use audit::audit;
 pub use editor::{EditAnswer, Editor, EditorOutput};
-pub use guard::{Acl, Login, LoginError, Policy};
-pub use log::{Event, Log, LogEntry, Reason};
+pub use guard::{Acl, Login, LoginError, LoginPolicy};
+pub use log::{DenialReason, Event, Log, LogEntry};
 pub use password::Digest;
 pub use selector::{CommandRequest, LookupFn, Selector};
 pub use session_cipher::SessionCipher;
 pub use user::{DEFAULT_USER, User};
-pub use users::{Edit, PUBSUB_DEFAULT, Users};
+pub use users::{Edit, PUBSUB_DEFAULT_SETTING, Users};

@@ -15,7 +15,7 @@ const CLIENT_INFO_BYTES_MAX: usize = 4 << 10;
 
 /// The kind of object that was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum DenialReason {
     /// A login failed.
     Auth,
     /// A command or an administration route was denied.
@@ -30,7 +30,7 @@ pub enum Reason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// The kind of object that was denied.
-    pub reason: Reason,
+    pub reason: DenialReason,
     /// Where the denial occurred: `toplevel`, `multi`, `lua`, `native` or `admin`.
     pub context: &'static str,
     /// The denied command, route, key or channel.
@@ -62,13 +62,13 @@ pub struct Log {
     /// The entries, newest first.
     entries: VecDeque<LogEntry>,
     next_id: u64,
-    /// The number of denials since startup, by [`Reason`].
-    totals: [u64; 4],
+    /// The number of denials since startup, by [`DenialReason`].
+    denial_counts: [u64; 4],
     /// The configured maximum length, which overrides [`Log::ENTRIES_MAX`].
     entries_max: Option<usize>,
 }
 
-impl Reason {
+impl DenialReason {
     /// Returns the reason's name in `ACL LOG`.
     pub const fn name(self) -> &'static str {
         match self {
@@ -91,7 +91,7 @@ impl Log {
 
     /// Records a refusal.
     pub fn add(&mut self, mut event: Event, mut client: String, now: Time) {
-        self.totals[event.reason as usize] += 1;
+        self.denial_counts[event.reason as usize] += 1;
         for text in [&mut event.object, &mut event.user] {
             text.truncate(USER_NAME_MAX);
             text.shrink_to_fit();
@@ -122,7 +122,7 @@ impl Log {
     }
 
     /// Returns the number of denials for this reason since startup.
-    pub const fn total(&self, reason: Reason) -> u64 {
-        self.totals[reason as usize]
+    pub const fn denial_count(&self, reason: DenialReason) -> u64 {
+        self.denial_counts[reason as usize]
     }
 }

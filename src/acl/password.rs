@@ -14,7 +14,7 @@ pub struct Digest(pub(crate) [u8; 32]);
 
 impl Digest {
     /// The digest of `secret`.
-    pub fn of(secret: &[u8]) -> Self {
+    pub fn new(secret: &[u8]) -> Self {
         Self(Sha256::digest(secret).into())
     }
 

@@ -23,7 +23,7 @@ pub(crate) struct Patterns {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LiteralPrefix {
     /// The position in `rules`.
-    rule: usize,
+    rule_index: usize,
     length: usize,
     /// The index of the nearest earlier entry whose prefix is a prefix of this one.
     parent: Option<usize>,
@@ -49,8 +49,8 @@ impl Patterns {
                 }
             }
         }
-        let stem = |(pattern, &rule): (&Vec<u8>, _)| LiteralPrefix {
-            rule,
+        let stem = |(pattern, &rule_index): (&Vec<u8>, _)| LiteralPrefix {
+            rule_index,
             length: literal_prefix(pattern).len(),
             parent: None,
         };
@@ -77,8 +77,8 @@ impl Patterns {
         let sought = (literal_prefix(pattern), pattern);
         let found = self
             .prefixes
-            .binary_search_by_key(&sought, |it| (self.text(it), &self.rules[it.rule].0));
-        found.is_ok_and(|at| self.rules[self.prefixes[at].rule].1.covers(wanted))
+            .binary_search_by_key(&sought, |it| (self.text(it), &self.rules[it.rule_index].0));
+        found.is_ok_and(|at| self.rules[self.prefixes[at].rule_index].1.covers(wanted))
     }
 
     /// Whether a pattern that grants the `wanted` access matches `name`; `None` if the matching budget runs out.
@@ -91,7 +91,7 @@ impl Patterns {
         // Every stored prefix of `name` is also a prefix of the last entry that does not sort after `name`.
         let mut next = self.prefixes.partition_point(|stem| self.text(stem) <= name).checked_sub(1);
         while let Some(stem) = next.map(|at| self.prefixes[at]) {
-            let (pattern, access) = &self.rules[stem.rule];
+            let (pattern, access) = &self.rules[stem.rule_index];
             if budget.matches(pattern, name)? && access.covers(wanted) {
                 return Some(true);
             }
@@ -101,7 +101,7 @@ impl Patterns {
     }
 
     fn text(&self, stem: &LiteralPrefix) -> &[u8] {
-        &self.rules[stem.rule].0[..stem.length]
+        &self.rules[stem.rule_index].0[..stem.length]
     }
 }
 

@@ -43,8 +43,8 @@ struct CommandRule {
     category: Option<Categories>,
 }
 
-pub(crate) const SYNTAX: &str = "Syntax error";
-const UNKNOWN: &str = "Unknown command or category name in ACL";
+pub(crate) const SYNTAX_ERROR: &str = "Syntax error";
+const UNKNOWN_NAME_ERROR: &str = "Unknown command or category name in ACL";
 const PATTERN_AFTER_ALLKEYS: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not \
     have any effect. Try 'resetkeys' to start with an empty list of patterns";
 const PATTERN_AFTER_ALLCHANNELS: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and \
@@ -52,7 +52,7 @@ const PATTERN_AFTER_ALLCHANNELS: &str = "Adding a pattern after the * pattern (o
 
 impl CommandRequest<'_> {
     /// Creates the request for a command or subcommand, regardless of its arguments.
-    pub fn named(command: &'static Command) -> Self {
+    pub fn by_name(command: &'static Command) -> Self {
         Self {
             command: command.container().name,
             first_argument: command.is_subcommand().then(|| command.short_name().as_bytes()),
@@ -61,8 +61,8 @@ impl CommandRequest<'_> {
     }
 
     /// Creates the request for an administrative action outside Redis. It has the categories of `CONFIG SET`, and no name.
-    pub fn administration() -> Self {
-        Self { command: "", first_argument: None, ..Self::named(Id::CONFIG_SET.command()) }
+    pub fn for_admin() -> Self {
+        Self { command: "", first_argument: None, ..Self::by_name(Id::CONFIG_SET.command()) }
     }
 }
 
@@ -119,7 +119,7 @@ impl Selector {
             [sign @ (b'+' | b'-'), target @ ..] => {
                 self.commands.push(CommandRule::new(*sign == b'+', target, catalogue)?);
             }
-            _ => return Err(SYNTAX),
+            _ => return Err(SYNTAX_ERROR),
         }
         Ok(())
     }
@@ -145,17 +145,17 @@ impl Selector {
         let (prefix, pattern) = split_once(rule, b'~').unwrap_or((rule, &[]));
         let access = match prefix {
             [] => KeyAccess::ALL,
-            [_] => return Err(SYNTAX),
+            [_] => return Err(SYNTAX_ERROR),
             [_, letters @ ..] => {
                 letters.iter().try_fold(KeyAccess::default(), |access, letter| match letter {
                     b'R' | b'r' => Ok(access.and(KeyAccess::READ)),
                     b'W' | b'w' => Ok(access.and(KeyAccess::WRITE)),
-                    _ => Err(SYNTAX),
+                    _ => Err(SYNTAX_ERROR),
                 })?
             }
         };
         if has_spaces(pattern) {
-            return Err(SYNTAX);
+            return Err(SYNTAX_ERROR);
         }
         self.keys.push(pattern, access);
         Ok(())
@@ -166,14 +166,13 @@ impl Selector {
             return Err(PATTERN_AFTER_ALLCHANNELS);
         }
         if has_spaces(pattern) {
-            return Err(SYNTAX);
+            return Err(SYNTAX_ERROR);
         }
         self.channels.push(pattern, KeyAccess::ALL);
         Ok(())
     }
 
-    /// Returns the rules that recreate this selector from an empty one.
-    pub(crate) fn rules(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn to_rules(&self) -> Vec<Vec<u8>> {
         let reset = if self.all_channels { Vec::new() } else { vec![b"resetchannels".to_vec()] };
         [self.key_rules(), reset, self.channel_rules(), self.command_rules()].concat()
     }
@@ -211,7 +210,7 @@ impl CommandRule {
     fn new(allows: bool, target: &[u8], catalogue: Option<LookupFn>) -> Result<Self, &'static str> {
         let category = target
             .strip_prefix(b"@")
-            .map(|name| Categories::named(name).ok_or(UNKNOWN))
+            .map(|name| Categories::named(name).ok_or(UNKNOWN_NAME_ERROR))
             .transpose()?;
         if let (None, Some(catalogue)) = (category, catalogue) {
             check_command(allows, target, catalogue)?;
@@ -237,18 +236,18 @@ impl CommandRule {
 /// denied.
 fn check_command(allows: bool, target: &[u8], catalogue: LookupFn) -> Result<(), &'static str> {
     if let Some(bar) = target.iter().rposition(|&byte| byte == b'|').filter(|_| allows) {
-        let has_subcommands = catalogue(&target[..bar]).ok_or(UNKNOWN)?;
+        let has_subcommands = catalogue(&target[..bar]).ok_or(UNKNOWN_NAME_ERROR)?;
         if target[..bar].contains(&b'|') {
             return Err("Allowing first-arg of a subcommand is not supported");
         }
         if bar + 1 == target.len() {
-            return Err(SYNTAX);
+            return Err(SYNTAX_ERROR);
         }
         if !has_subcommands {
             return Ok(());
         }
     }
-    catalogue(target).map(drop).ok_or(UNKNOWN)
+    catalogue(target).map(drop).ok_or(UNKNOWN_NAME_ERROR)
 }
 
 fn split_once(bytes: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {

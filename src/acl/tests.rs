@@ -9,41 +9,41 @@ use sunstar_commands::rights::{Denial, KeyAccess, Need};
 
 use super::*;
 
-const CATALOGUE: LookupFn = |name| (name != b"nosuch").then_some(false);
+const COMMAND_LOOKUP: LookupFn = |name| (name != b"nosuch").then_some(false);
 const NOW: Time = Time(0);
 
-fn host(last: u8) -> IpAddr {
+fn ip(last: u8) -> IpAddr {
     [10, 0, 0, last].into()
 }
 
-fn set(line: &str) -> Edit {
+fn setuser(line: &str) -> Edit {
     let mut words = line.split(' ').map(Vec::from);
     Edit::Set(words.next().unwrap(), words.collect())
 }
 
-fn edit(guard: &mut Acl, edit: &Edit) {
-    let (bytes, _) = guard.users().apply(edit, CATALOGUE, [7; 32]).unwrap();
+fn apply_edit(guard: &mut Acl, edit: &Edit) {
+    let (bytes, _) = guard.users().apply(edit, COMMAND_LOOKUP, [7; 32]).unwrap();
     guard.update(&UserTable { version: guard.users().version() + 1, bytes }, Current);
 }
 
-fn guard_with(lines: &[&str]) -> Acl {
-    let mut guard = Acl::new(Policy::default(), Current);
+fn acl_with(lines: &[&str]) -> Acl {
+    let mut guard = Acl::new(LoginPolicy::default(), Current);
     for line in lines {
-        edit(&mut guard, &set(line));
+        apply_edit(&mut guard, &setuser(line));
     }
     guard
 }
 
 #[test]
 fn one_selector_must_permit_the_command_and_all_keys() {
-    let guard = guard_with(&["u +@write -del %R~a* %W~b* (+copy ~c)"]);
+    let guard = acl_with(&["u +@write -del %R~a* %W~b* (+copy ~c)"]);
     let check = |command, from: &'static str, to: &'static str| {
-        let demand = CommandRequest::named(Id::command(command));
+        let demand = CommandRequest::by_name(Id::command(command));
         let keys = [
             Need::Key(from.as_bytes(), KeyAccess::READ),
             Need::Key(to.as_bytes(), KeyAccess::WRITE),
         ];
-        guard.users().get(b"u").unwrap().check(demand, &keys.into_iter())
+        guard.users().get(b"u").unwrap().authorize(demand, &keys.into_iter())
     };
     assert_eq!((check(Id::COPY, "a1", "b1"), check(Id::COPY, "c", "c")), (Ok(()), Ok(())));
     assert_eq!(check(Id::DEL, "a1", "b1"), Err(Denial::Command));
@@ -59,7 +59,8 @@ fn one_selector_must_permit_the_command_and_all_keys() {
 
 #[test]
 fn the_table_has_the_documented_bytes() {
-    let (bytes, _) = Users::initial(None).apply(&set("default"), CATALOGUE, [b'k'; 32]).unwrap();
+    let (bytes, _) =
+        Users::initial(None).apply(&setuser("default"), COMMAND_LOOKUP, [b'k'; 32]).unwrap();
     let expected = b"\x01\0\0\x001\x20\0\0\0kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk\x50\0\0\0\
         \x07\0\0\0default\x08\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0on\x06\0\0\0nopass\x10\0\0\0sanitize-payload\
         \x02\0\0\0~*\x02\0\0\0&*\x05\0\0\0+@all";
@@ -69,48 +70,48 @@ fn the_table_has_the_documented_bytes() {
 
 #[test]
 fn a_table_that_cannot_be_read_lets_nobody_in() {
-    let mut guard = guard_with(&[]);
+    let mut guard = acl_with(&[]);
     guard.update(&UserTable { version: 1, bytes: vec![1] }, Current);
-    assert_eq!(guard.admit(None, host(1), NOW).err(), Some(LoginError::Outdated));
+    assert_eq!(guard.handshake(None, ip(1), NOW).err(), Some(LoginError::Outdated));
 }
 
 #[test]
 fn a_login_outlives_its_password_but_not_its_user() {
-    let mut guard = guard_with(&["u on >old ~* +@all"]);
-    let login = guard.log_in((b"u", b"old"), host(1), NOW).unwrap();
-    edit(&mut guard, &set("u <old >new -get"));
+    let mut guard = acl_with(&["u on >old ~* +@all"]);
+    let login = guard.log_in((b"u", b"old"), ip(1), NOW).unwrap();
+    apply_edit(&mut guard, &setuser("u <old >new -get"));
     assert!(login.is_unrestricted() && !guard.refresh(&login).unwrap().is_unrestricted());
-    edit(&mut guard, &Edit::Delete(vec![b"u".to_vec()]));
-    edit(&mut guard, &set("u on >old"));
+    apply_edit(&mut guard, &Edit::Delete(vec![b"u".to_vec()]));
+    apply_edit(&mut guard, &setuser("u on >old"));
     assert!(guard.refresh(&login).is_none());
 }
 
 #[test]
 fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
-    let mut guard = guard_with(&[]);
-    let earlier = guard.anonymous().unwrap();
+    let mut guard = acl_with(&[]);
+    let earlier = guard.anonymous_login().unwrap();
     guard.update(&UserTable::default(), Unconfirmed);
-    let later = guard.anonymous().unwrap();
-    edit(&mut guard, &set("default >secret"));
+    let later = guard.anonymous_login().unwrap();
+    apply_edit(&mut guard, &setuser("default >secret"));
     assert!(guard.refresh(&earlier).is_some() && guard.refresh(&later).is_none());
 }
 
 #[test]
 fn the_node_key_of_an_open_cluster_ends_with_the_first_edit() {
-    let (open, mut guard) = (guard_with(&[]), guard_with(&[]));
-    let login = guard.log_in(open.node_credentials(), host(1), NOW).unwrap();
-    edit(&mut guard, &set("default >secret"));
+    let (open, mut guard) = (acl_with(&[]), acl_with(&[]));
+    let login = guard.log_in(open.node_credentials(), ip(1), NOW).unwrap();
+    apply_edit(&mut guard, &setuser("default >secret"));
     assert!(guard.refresh(&login).is_none());
-    assert_eq!(guard.log_in(open.node_credentials(), host(1), NOW).err(), Some(LoginError::Wrong));
+    assert_eq!(guard.log_in(open.node_credentials(), ip(1), NOW).err(), Some(LoginError::Invalid));
 }
 
 #[test]
 fn guessing_is_slowed_for_one_address_and_user() {
-    let mut guard = guard_with(&["u on >right", "v on >right"]);
-    let attempts = (0..10_000)
-        .map(|millis| guard.log_in((b"u", b"wrong"), host(1), Time(millis * 1_000)).err());
-    assert_eq!(attempts.filter(|&error| error == Some(LoginError::Wrong)).count(), 110);
-    let mut attempt = |name, from, at| guard.log_in((name, b"right"), host(from), Time(at)).err();
+    let mut guard = acl_with(&["u on >right", "v on >right"]);
+    let attempts =
+        (0..10_000).map(|millis| guard.log_in((b"u", b"wrong"), ip(1), Time(millis * 1_000)).err());
+    assert_eq!(attempts.filter(|&error| error == Some(LoginError::Invalid)).count(), 110);
+    let mut attempt = |name, from, at| guard.log_in((name, b"right"), ip(from), Time(at)).err();
     assert_eq!(attempt(b"u", 1, 9_999_000), Some(LoginError::Throttled));
     assert_eq!(
         [attempt(b"u", 2, 9_999_000), attempt(b"v", 1, 9_999_000), attempt(b"u", 1, 10_100_000)],
@@ -120,15 +121,16 @@ fn guessing_is_slowed_for_one_address_and_user() {
 
 #[test]
 fn protected_mode_ends_with_a_password() {
-    let mut guard = Acl::new(Policy { protected_mode: true, ..Policy::default() }, Current);
-    assert!(guard.blocks_ip(host(1)) && !guard.blocks_ip("::ffff:127.0.0.1".parse().unwrap()));
-    edit(&mut guard, &set("default >secret"));
-    assert!(guard.admit(Some((DEFAULT_USER, b"secret")), host(1), NOW).is_ok());
+    let mut guard =
+        Acl::new(LoginPolicy { protected_mode: true, ..LoginPolicy::default() }, Current);
+    assert!(guard.blocks_ip(ip(1)) && !guard.blocks_ip("::ffff:127.0.0.1".parse().unwrap()));
+    apply_edit(&mut guard, &setuser("default >secret"));
+    assert!(guard.handshake(Some((DEFAULT_USER, b"secret")), ip(1), NOW).is_ok());
 }
 
 #[test]
 fn a_session_number_serves_one_user_in_one_group() {
-    let guard = guard_with(&["u", "v"]);
+    let guard = acl_with(&["u", "v"]);
     let [own, other] =
         [b"u", b"v"].map(|name| guard.session_cipher(guard.users().get(name).unwrap()));
     let mut random = fastrand::Rng::with_seed(1);
@@ -147,14 +149,14 @@ fn a_session_number_serves_one_user_in_one_group() {
 
 #[test]
 fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
-    let (mut guard, mut editor) = (guard_with(&[]), Editor::new(CATALOGUE, [7; 32]));
-    editor.request((), String::new(), set("loser"), NOW);
+    let (mut guard, mut editor) = (acl_with(&[]), Editor::new(COMMAND_LOOKUP, [7; 32]));
+    editor.enqueue((), String::new(), setuser("loser"), NOW);
     assert!(matches!(editor.poll(&guard, NOW), Some(EditorOutput::Propose(1, _))));
     editor.handle_result(1, Err("too late".to_owned()), NOW);
     let later = NOW + Micros::from_secs(1);
     guard.update(&UserTable::default(), Outdated);
     assert_eq!(editor.poll(&guard, later), None);
-    edit(&mut guard, &set("winner"));
+    apply_edit(&mut guard, &setuser("winner"));
     let Some(EditorOutput::Propose(2, table)) = editor.poll(&guard, later) else {
         panic!("no retry")
     };
@@ -174,43 +176,47 @@ fn automatic_settings_do_not_override_stored_ones() {
         settings.set("hz", value);
         settings
     };
-    let (mut guard, mut editor) = (guard_with(&[]), Editor::<()>::new(CATALOGUE, [7; 32]));
+    let (mut guard, mut editor) = (acl_with(&[]), Editor::<()>::new(COMMAND_LOOKUP, [7; 32]));
     editor.auto_store_settings(setting("1"), &guard, NOW);
     assert!(matches!(editor.poll(&guard, NOW), Some(EditorOutput::Propose(1, _))));
     editor.handle_result(1, Err("too late".to_owned()), NOW);
-    edit(&mut guard, &Edit::Configure(setting("2")));
+    apply_edit(&mut guard, &Edit::Configure(setting("2")));
     assert_eq!(editor.poll(&guard, NOW + Micros::from_secs(1)), None);
 }
 
 #[test]
 fn unlocking_removes_a_password_and_stores_no_users_without_one() {
     let unlock = Edit::NoPassword(sunstar_base::settings::ClusterSettings::default());
-    let (mut open, mut locked) = (guard_with(&[]), guard_with(&["default >secret"]));
-    assert!(!locked.is_open());
-    edit(&mut open, &unlock);
-    edit(&mut locked, &unlock);
-    assert!(locked.is_open() && locked.users().default_user().passwords().is_empty());
+    let (mut open, mut locked) = (acl_with(&[]), acl_with(&["default >secret"]));
+    assert!(!locked.needs_no_password());
+    apply_edit(&mut open, &unlock);
+    apply_edit(&mut locked, &unlock);
+    assert!(locked.needs_no_password() && locked.users().default_user().passwords().is_empty());
     assert_eq!((open.users().version(), open.users().is_stored()), (1, false));
 }
 
 #[test]
 fn errors_name_limits_but_never_passwords() {
-    let error =
-        |line: &str| Users::initial(None).apply(&set(line), CATALOGUE, [0; 32]).unwrap_err();
+    let error = |line: &str| {
+        Users::initial(None).apply(&setuser(line), COMMAND_LOOKUP, [0; 32]).unwrap_err()
+    };
     assert!(error(&"n".repeat(1_025)).contains("1024 bytes"));
     assert!(error(&format!("u{}", " ~k".repeat(4_097))).contains("4096 rules"));
     assert!(error(&format!("u ~{}", "k".repeat(1 << 20))).contains("delete some"));
-    assert_eq!(set("u on >secret +get").without_passwords(), "acl setuser u on >(redacted) +get");
+    assert_eq!(
+        setuser("u on >secret +get").without_passwords(),
+        "acl setuser u on >(redacted) +get"
+    );
 }
 
 #[test]
 fn rules_replace_and_merge_with_earlier_ones() {
-    let guard = guard_with(&[
+    let guard = acl_with(&[
         "u >b >a >b >c %R~x ~y &m &n &m +get +select|0 +set -get +@read",
         "u <b >b %W~x %R~y &m +select|1 -select +select|2 +set (~z ~z +get -get)",
     ]);
     let user = guard.users().get(b"u").unwrap();
-    assert!(user.passwords() == [b"a", b"c", b"b"].map(|it| Digest::of(it)));
+    assert!(user.passwords() == [b"a", b"c", b"b"].map(|it| Digest::new(it)));
     let line = String::from_utf8(user.to_line()).unwrap();
     let rules = " ~x ~y resetchannels &m &n -@all -get +@read -select +select|2 +set (~z resetchannels -@all -get)";
     assert!(line.ends_with(rules), "{line}");
@@ -225,11 +231,11 @@ fn a_user_with_very_many_rules_is_read_and_checked() {
     });
     let mut user = User::new(b"u", 0);
     user.apply(&rules.chain(["+mget".to_owned()]).collect::<Vec<_>>(), None).unwrap();
-    assert_eq!(user.rules().len(), 200_005);
+    assert_eq!(user.to_rules().len(), 200_005);
     let keys: Vec<_> = names.iter().map(|name| format!("{name}:key")).collect();
-    let demand = CommandRequest::named(Id::MGET.command());
+    let demand = CommandRequest::by_name(Id::MGET.command());
     assert_eq!(
-        user.check(demand, &keys.iter().map(|key| Need::Key(key.as_bytes(), KeyAccess::READ))),
+        user.authorize(demand, &keys.iter().map(|key| Need::Key(key.as_bytes(), KeyAccess::READ))),
         Ok(())
     );
     assert!(names.iter().all(|name| user.permits_channel(Need::Channels(name.as_bytes()))));
@@ -237,8 +243,8 @@ fn a_user_with_very_many_rules_is_read_and_checked() {
 
 #[test]
 fn an_edit_of_one_user_leaves_the_logins_of_others_alone() {
-    let mut guard = guard_with(&["u on >pw", "v on >pw"]);
-    let logins = [b"u", b"v"].map(|name| guard.log_in((name, b"pw"), host(1), NOW).unwrap());
-    edit(&mut guard, &set("v ~k"));
+    let mut guard = acl_with(&["u on >pw", "v on >pw"]);
+    let logins = [b"u", b"v"].map(|name| guard.log_in((name, b"pw"), ip(1), NOW).unwrap());
+    apply_edit(&mut guard, &setuser("v ~k"));
     assert_eq!(logins.map(|it| guard.refresh(&it).unwrap().is_unchanged_since(&it)), [true, false]);
 }

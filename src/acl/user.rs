@@ -3,7 +3,7 @@
 use sunstar_commands::rights::{self, Denial, KeyAccess, Need};
 
 use crate::password::{Digest, Passwords};
-use crate::selector::{CommandRequest, LookupFn, SYNTAX, Selector};
+use crate::selector::{CommandRequest, LookupFn, SYNTAX_ERROR, Selector};
 
 /// The user of a connection that names none.
 pub const DEFAULT_USER: &[u8] = b"default";
@@ -42,7 +42,6 @@ impl User {
         }
     }
 
-    /// Creates an enabled user with all permissions.
     pub(crate) fn unrestricted(name: &[u8], created: u64, password: Option<Digest>) -> Self {
         let mut user = Self::new(name, created);
         user.apply(&["on", "nopass", "~*", "&*", "+@all"], None).expect("valid rules");
@@ -58,8 +57,8 @@ impl User {
     /// Checks that one selector permits the command and all that it needs.
     ///
     /// # Errors
-    /// The denial of the selector that came nearest.
-    pub fn check<'a>(
+    /// The denial of the selector that came closest to permitting the command.
+    pub fn authorize<'a>(
         &self,
         demand: CommandRequest<'_>,
         needs: &(impl Iterator<Item = Need<'a>> + Clone),
@@ -96,7 +95,7 @@ impl User {
     }
 
     /// Whether the user can log in with this password. All passwords are compared, so that timing reveals nothing.
-    pub(crate) fn accepts(&self, proof: Option<Digest>) -> bool {
+    pub(crate) fn accepts_password(&self, proof: Option<Digest>) -> bool {
         let matches = self.passwords.iter().filter(|&&own| Some(own) == proof).count();
         self.is_enabled && (self.nopass || matches > 0)
     }
@@ -121,17 +120,16 @@ impl User {
 
     /// Returns the user's line in `ACL LIST`.
     pub fn to_line(&self) -> Vec<u8> {
-        [b"user", &self.name[..], &self.rules().join(&b' ')].join(&b' ')
+        [b"user", &self.name[..], &self.to_rules().join(&b' ')].join(&b' ')
     }
 
-    /// Returns the rules that recreate this user from a new one.
-    pub(crate) fn rules(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn to_rules(&self) -> Vec<Vec<u8>> {
         let flags = self.flags().into_iter().map(Vec::from);
         let passwords = self.passwords.iter().map(|digest| [b"#", &digest.to_hex()[..]].concat());
         let (root, others) = self.selectors();
         let others =
-            others.iter().map(|other| [b"(", &other.rules().join(&b' ')[..], b")"].concat());
-        flags.chain(passwords).chain(root.rules()).chain(others).collect()
+            others.iter().map(|other| [b"(", &other.to_rules().join(&b' ')[..], b")"].concat());
+        flags.chain(passwords).chain(root.to_rules()).chain(others).collect()
     }
 
     /// Applies rules; a selector in parentheses counts as one. After an error, which names the rule, the user must be
@@ -157,7 +155,7 @@ impl User {
         catalogue: Option<LookupFn>,
     ) -> Result<(), &'static str> {
         let digest = || match rule {
-            [b'>' | b'<', password @ ..] => Ok(Digest::of(password)),
+            [b'>' | b'<', password @ ..] => Ok(Digest::new(password)),
             _ => Digest::from_hex(&rule[1..]).ok_or(BAD_HASH),
         };
         match &rule.to_ascii_lowercase()[..] {
@@ -181,7 +179,7 @@ impl User {
             [b'(', .., b')'] => {
                 self.selectors.push(parse_selector(&rule[1..rule.len() - 1], catalogue)?);
             }
-            [b'(', ..] => return Err(SYNTAX),
+            [b'(', ..] => return Err(SYNTAX_ERROR),
             _ => self.selectors[0].apply(rule, catalogue)?,
         }
         Ok(())

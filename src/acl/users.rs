@@ -13,7 +13,7 @@ use crate::selector::{LookupFn, has_spaces};
 use crate::user::{DEFAULT_USER, User};
 
 /// The setting that says whether new users and selectors begin with all channels.
-pub const PUBSUB_DEFAULT: &str = "acl-pubsub-default";
+pub const PUBSUB_DEFAULT_SETTING: &str = "acl-pubsub-default";
 
 /// The format tag of a table without settings, which releases before cluster version 5 can read too.
 const LEGACY_FORMAT: &[u8] = b"1";
@@ -36,7 +36,7 @@ pub struct Users {
     settings: ClusterSettings,
 }
 
-/// A change to the table.
+/// A change to the cluster's table of ACL users and settings.
 #[derive(Clone)]
 pub enum Edit {
     /// `ACL SETUSER`, with a name and rules.
@@ -113,7 +113,7 @@ impl Users {
             call_of(
                 [user.name.clone(), user.created_version.to_le_bytes().to_vec()]
                     .into_iter()
-                    .chain(user.rules()),
+                    .chain(user.to_rules()),
             )
         });
         let head = if self.settings.is_empty() {
@@ -176,7 +176,7 @@ impl Users {
             (next.is_stored, next.node_key) = (true, Digest(random));
         }
         let deleted = match edit {
-            Edit::Set(name, rules) => next.set(name, rules, catalogue).map(|()| 0)?,
+            Edit::Set(name, rules) => next.upsert(name, rules, catalogue).map(|()| 0)?,
             Edit::Delete(names) if names.iter().any(|name| name == DEFAULT_USER) => {
                 return Err("ERR The 'default' user cannot be removed".to_owned());
             }
@@ -186,7 +186,7 @@ impl Users {
             Edit::Configure(changes) | Edit::NoPassword(changes) => {
                 changes.iter().for_each(|(name, value)| next.settings.set(name, value));
                 if changes_users {
-                    next.set(DEFAULT_USER, &[b"nopass".to_vec()], catalogue)?;
+                    next.upsert(DEFAULT_USER, &[b"nopass".to_vec()], catalogue)?;
                 }
                 0
             }
@@ -209,7 +209,12 @@ impl Users {
         Ok((bytes, deleted))
     }
 
-    fn set(&mut self, name: &[u8], rules: &[Vec<u8>], catalogue: LookupFn) -> Result<(), String> {
+    fn upsert(
+        &mut self,
+        name: &[u8],
+        rules: &[Vec<u8>],
+        catalogue: LookupFn,
+    ) -> Result<(), String> {
         if has_spaces(name) {
             return Err("ERR Usernames can't contain spaces or null characters".to_owned());
         }
@@ -220,7 +225,7 @@ impl Users {
         let mut user =
             self.get(name).map_or_else(|| User::new(name, self.version), |old| User::clone(old));
         let mut rules = join_selectors(rules)?;
-        if self.settings.get(PUBSUB_DEFAULT) == Some("allchannels") {
+        if self.settings.get(PUBSUB_DEFAULT_SETTING) == Some("allchannels") {
             rules = with_all_channels(rules, self.get(name).is_none());
         }
         user.apply(&rules, Some(catalogue)).map_err(|(rule, cause)| {
@@ -229,7 +234,7 @@ impl Users {
                 String::from_utf8_lossy(rule)
             )
         })?;
-        check_rule_count(&user.rules())?;
+        check_rule_count(&user.to_rules())?;
         self.by_name.insert(name.to_vec(), Rc::new(user));
         Ok(())
     }
@@ -246,12 +251,14 @@ fn check_rule_count(rules: &[Vec<u8>]) -> Result<(), String> {
 
 /// Adds `allchannels` wherever a selector begins. Stored rules name their channels, so they never depend on the setting.
 fn with_all_channels(rules: Vec<Vec<u8>>, is_new_user: bool) -> Vec<Vec<u8>> {
-    const ALL: &[u8] = b"allchannels";
-    let mut all = Vec::from_iter(is_new_user.then(|| ALL.to_vec()));
+    const ALL_CHANNELS: &[u8] = b"allchannels";
+    let mut all = Vec::from_iter(is_new_user.then(|| ALL_CHANNELS.to_vec()));
     for rule in rules {
         match rule.strip_prefix(b"(") {
-            Some(rest) => all.push([b"(", ALL, b" ", rest].concat()),
-            None if rule.eq_ignore_ascii_case(b"reset") => all.extend([rule, ALL.to_vec()]),
+            Some(rest) => all.push([b"(", ALL_CHANNELS, b" ", rest].concat()),
+            None if rule.eq_ignore_ascii_case(b"reset") => {
+                all.extend([rule, ALL_CHANNELS.to_vec()])
+            }
             None => all.push(rule),
         }
     }
@@ -305,7 +312,7 @@ impl Edit {
     }
 
     /// Returns "settings" or "users", for error messages.
-    pub(crate) const fn subject(&self) -> &'static str {
+    pub(crate) const fn target_name(&self) -> &'static str {
         if matches!(self, Self::Configure(_) | Self::NoPassword(_)) { "settings" } else { "users" }
     }
 }

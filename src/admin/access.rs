@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sunstar_acl::Edit;
 use sunstar_base::settings::ClusterSettings;
-use sunstar_reactor::{GroupReason, GroupRefusal};
+use sunstar_reactor::{GroupError, GroupRefusal};
 use sunstar_resp::checked_setting;
 
 use super::call::Context;
-use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, respond, text};
+use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, result_response, text};
 use super::query::{Detail, Query, query};
 use super::reload::UnappliedSetting;
 
@@ -38,7 +38,7 @@ pub enum UserOperation {
     },
 }
 
-pub(super) async fn users(call: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_users(call: &Context<'_>) -> HttpResponse {
     json(
         StatusCode::OK,
         query(call.inbox, Query::BackupSource).await.map(|it| it.users_and_settings).as_ref(),
@@ -57,7 +57,7 @@ pub(super) async fn edit_users(call: &Context<'_>) -> HttpResponse {
                 .is_none_or(|it| it.users_and_settings.settings.is_none())
             {
                 return reject(
-                    GroupReason::Refused,
+                    GroupError::Refused,
                     "settings need version 5 of the cluster",
                     "finish the upgrade",
                 );
@@ -68,7 +68,7 @@ pub(super) async fn edit_users(call: &Context<'_>) -> HttpResponse {
                     Ok((name, value)) => changes.set(name, &value),
                     Err(why) => {
                         let remedy = "nothing was changed; the values are those of CONFIG SET";
-                        return reject(GroupReason::Invalid, &format!("{name}: {why}"), remedy);
+                        return reject(GroupError::Invalid, &format!("{name}: {why}"), remedy);
                     }
                 }
             }
@@ -78,25 +78,25 @@ pub(super) async fn edit_users(call: &Context<'_>) -> HttpResponse {
     };
     let author = call.author.clone();
     match query(call.inbox, |responder| Query::EditUsers { author, edit, responder }).await {
-        Some(Ok(deleted)) => respond(&Ok(json!({ "deleted": deleted }))),
+        Some(Ok(deleted)) => result_response(&Ok(json!({ "deleted": deleted }))),
         Some(Err(error)) => match error.split_once(' ') {
             Some(("ERR", message)) => {
-                reject(GroupReason::Invalid, message, "the rules are those of ACL SETUSER")
+                reject(GroupError::Invalid, message, "the rules are those of ACL SETUSER")
             }
-            Some(("TRYAGAIN", message)) => reject(GroupReason::NotReady, message, "try again"),
+            Some(("TRYAGAIN", message)) => reject(GroupError::NotReady, message, "try again"),
             _ => text(StatusCode::GATEWAY_TIMEOUT, error),
         },
         None => text(StatusCode::GATEWAY_TIMEOUT, CORE_UNRESPONSIVE),
     }
 }
 
-pub(super) async fn reload(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_reload(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {
     let Some(reload) = query(inbox, Query::GetReloadJob).await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE);
     };
     let mut unchanged = match reload() {
         Ok(unchanged) => unchanged,
-        Err(cause) => return reject(GroupReason::Invalid, &cause, "nothing was changed"),
+        Err(cause) => return reject(GroupError::Invalid, &cause, "nothing was changed"),
     };
     if query(inbox, Query::IsPasswordIgnored).await == Some(true) {
         unchanged.push(UnappliedSetting::password());
@@ -107,8 +107,8 @@ pub(super) async fn reload(&Context { inbox, .. }: &Context<'_>) -> HttpResponse
     json(StatusCode::OK, answer.as_ref())
 }
 
-fn reject(reason: GroupReason, message: &str, remedy: &str) -> HttpResponse {
-    respond::<()>(&Err(GroupRefusal {
+fn reject(reason: GroupError, message: &str, remedy: &str) -> HttpResponse {
+    result_response::<()>(&Err(GroupRefusal {
         reason,
         message: message.to_owned(),
         remedy: remedy.to_owned(),

@@ -8,7 +8,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Request, StatusCode};
 use sunstar_acl::{DEFAULT_USER, LoginError, audit};
 use sunstar_client::Credentials;
-use sunstar_reactor::{GroupReason, GroupRefusal};
+use sunstar_reactor::{GroupError, GroupRefusal};
 
 use super::call::{Context, UsageUpdater};
 use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, read_body, text};
@@ -20,9 +20,9 @@ use super::routes::RequestTarget;
 /// The maximum bytes of a request body that are written to the audit log.
 const AUDIT_BODY_MAX: usize = 512;
 
-pub(super) async fn handle(
+pub(super) async fn handle_request(
     request: Request<Incoming>,
-    from: SocketAddr,
+    client: SocketAddr,
     inbox: &Inbox,
     names: &HostNames,
     update_usage: UsageUpdater,
@@ -38,7 +38,7 @@ pub(super) async fn handle(
         _ => {
             let parameter = target.parameter();
             target
-                .answer(&Context { request: &request, parameter, author, inbox, update_usage })
+                .dispatch(&Context { request: &request, parameter, author, inbox, update_usage })
                 .await
         }
     };
@@ -52,10 +52,10 @@ pub(super) async fn handle(
         ))
     .then(|| (route.clone(), body.slice(..body.len().min(AUDIT_BODY_MAX))));
     let admission =
-        AuthRequest { credentials: credentials_of(request.headers()), from, permission, route };
+        AuthRequest { credentials: credentials_of(request.headers()), client, permission, route };
     let author = match query(inbox, |asker| Query::Authorize(admission, asker)).await {
         Some(Ok(author)) => author,
-        Some(Err(denied)) => return refuse(&denied),
+        Some(Err(denied)) => return denied_response(&denied),
         None => return text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE),
     };
     let mut line =
@@ -99,15 +99,15 @@ pub(super) fn credentials_of(headers: &HeaderMap) -> Option<Credentials> {
     ))
 }
 
-fn refuse(denied: &Denied) -> HttpResponse {
+fn denied_response(denied: &Denied) -> HttpResponse {
     let (code, message, remedy) = match *denied {
         Denied::LoginFailed(error) => {
             let (code, remedy) = match error {
-                LoginError::Missing | LoginError::Wrong => (
+                LoginError::NoCredentials | LoginError::Invalid => (
                     StatusCode::UNAUTHORIZED,
                     "use Basic authentication; `sunstar` takes --user and --password-file",
                 ),
-                LoginError::Protected => (StatusCode::FORBIDDEN, "set a password"),
+                LoginError::ProtectedMode => (StatusCode::FORBIDDEN, "set a password"),
                 LoginError::Throttled => (StatusCode::TOO_MANY_REQUESTS, "check the password"),
                 LoginError::Outdated => {
                     (StatusCode::SERVICE_UNAVAILABLE, "the password may also be wrong")
@@ -126,7 +126,7 @@ fn refuse(denied: &Denied) -> HttpResponse {
             "ask another node, or later",
         ),
     };
-    let reason = if code.is_server_error() { GroupReason::NoLeader } else { GroupReason::Refused };
+    let reason = if code.is_server_error() { GroupError::NoLeader } else { GroupError::Refused };
     let mut answer = json(code, Some(&GroupRefusal { reason, message, remedy: remedy.to_owned() }));
     if code == StatusCode::UNAUTHORIZED {
         let challenge = HeaderValue::from_static(r#"Basic realm="sunstar", charset="UTF-8""#);

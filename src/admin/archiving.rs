@@ -9,13 +9,12 @@ use sunstar_base::{NodeId, Time};
 use sunstar_placement::{
     BackupAccess, BackupRunner, BackupWork, Catalogue, CatalogueChange, Failure, Tasks,
 };
-use sunstar_reactor::{AdminOutcome, GroupReason, PlacementOperation, PlacementView};
+use sunstar_reactor::{AdminOutcome, GroupError, PlacementOperation, PlacementView};
 
 use super::archiver::{Archiver, BackupSource, BackupStores};
-use super::query::{Inbox, Query, post};
+use super::query::{Inbox, Query, submit};
 use super::threads;
 
-/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::admin::archiving";
 
 /// The timeout of one query to core 0 or the shard master.
@@ -35,7 +34,7 @@ pub struct BackupThread {
     last_cleanup: Option<u64>,
 }
 
-struct Worker {
+struct BackupWorker {
     node: NodeId,
     stores: Box<dyn BackupStores>,
     inbox: Inbox,
@@ -51,9 +50,8 @@ impl BackupThread {
         threads::spawn("backups", move || {
             for tasks in given {
                 let result = match archiver {
-                    Some(open) => {
-                        Worker { node, stores: open(), inbox: inbox.clone() }.run_tasks(&tasks)
-                    }
+                    Some(open) => BackupWorker { node, stores: open(), inbox: inbox.clone() }
+                        .run_tasks(&tasks),
                     None => Err("this node takes no backups".to_owned().into()),
                 };
                 _ = done.send(result.inspect_err(|it| {
@@ -90,7 +88,7 @@ impl BackupThread {
     }
 }
 
-impl Worker {
+impl BackupWorker {
     fn run_tasks(&mut self, chores: &Tasks) -> Result<(), Failure> {
         BackupRunner::new(self.node, self).run(chores)?;
         if chores.back_up.is_some() || chores.delete.is_empty() {
@@ -109,7 +107,7 @@ impl Worker {
     }
 
     fn backup_source(&self) -> Result<BackupSource, &'static str> {
-        post(&self.inbox, Query::BackupSource)
+        submit(&self.inbox, Query::BackupSource)
             .recv_timeout(QUERY_TIMEOUT)
             .or(Err("core 0 does not answer"))
     }
@@ -124,14 +122,14 @@ impl Worker {
         let mut cause = "no answer".to_owned();
         for attempt in 0..QUERY_ATTEMPTS {
             let operation = PlacementOperation::Backups { change: change.cloned() };
-            let asked = post(&self.inbox, |responder| Query::Placement {
+            let asked = submit(&self.inbox, |responder| Query::Placement {
                 operation,
                 author: String::new(),
                 responder,
             });
             match asked.recv_timeout(QUERY_TIMEOUT) {
                 Ok(AdminOutcome::Placement(Ok(view))) => return Ok(Some(view)),
-                Ok(AdminOutcome::Placement(Err(it))) if it.reason == GroupReason::NoChange => {
+                Ok(AdminOutcome::Placement(Err(it))) if it.reason == GroupError::NoChange => {
                     return Ok(None);
                 }
                 Ok(AdminOutcome::Placement(Err(it))) => cause = it.message,
@@ -143,7 +141,7 @@ impl Worker {
     }
 }
 
-impl BackupAccess for Worker {
+impl BackupAccess for BackupWorker {
     fn catalogue(&mut self) -> Result<Catalogue, String> {
         let listed =
             self.query(None)?.and_then(|view| Some((view.outlook?.backups, view.backups?)));

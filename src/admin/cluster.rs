@@ -27,7 +27,7 @@ use sunstar_placement::{BackupEntry, CatalogueChange};
 use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 use super::call::{BodyParser, Context};
-use super::http::{HttpResponse, bytes, json, respond, text};
+use super::http::{HttpResponse, binary_response, json, result_response, text};
 use super::joiners::check_version;
 use super::query::{Query, query};
 use super::rights::Permission;
@@ -55,7 +55,6 @@ pub(super) fn placement_permission(body: &[u8]) -> Permission {
     }
 }
 
-/// Answers a request to `/group/<id>`.
 pub(super) async fn handle_group(call: &Context<'_>) -> HttpResponse {
     let name = call.parameter;
     let Ok(group) = name.parse::<GroupId>() else {
@@ -75,12 +74,11 @@ pub(super) async fn handle_group(call: &Context<'_>) -> HttpResponse {
         answer = ask(operation, Some(call.author.clone())).await;
     }
     match answer {
-        Some(AdminOutcome::Group(answer)) => respond(&answer),
+        Some(AdminOutcome::Group(answer)) => result_response(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the group's leader does not answer\n"),
     }
 }
 
-/// Answers a request to `/placement`.
 pub(super) async fn handle_placement(call: &Context<'_>) -> HttpResponse {
     let question = PlacementOperation::Query { epoch: None };
     let operation = match parse_operation(call, PlacementOperation::from_json, question.clone()) {
@@ -91,7 +89,7 @@ pub(super) async fn handle_placement(call: &Context<'_>) -> HttpResponse {
         && let Some(in_force) = query(call.inbox, Query::Version).await
         && let refused @ Err(_) = check_version(call.request, node, in_force)
     {
-        return respond(&refused);
+        return result_response(&refused);
     }
     let ask = |operation| {
         let author = call.author.clone();
@@ -103,21 +101,20 @@ pub(super) async fn handle_placement(call: &Context<'_>) -> HttpResponse {
         answer = ask(operation).await;
     }
     match answer {
-        Some(AdminOutcome::Placement(answer)) => respond(&answer),
+        Some(AdminOutcome::Placement(answer)) => result_response(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the shard master does not answer\n"),
     }
 }
 
-/// Answers a request to `/map`.
 pub(super) async fn handle_map(call: &Context<'_>) -> HttpResponse {
-    let answered = query(call.inbox, Query::Map);
+    let answered = query(call.inbox, Query::ShardMap);
     let Some(kept) = answered.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, "core 0 does not answer\n");
     };
     if call.request.uri().query() == Some("json") {
         return json(StatusCode::OK, Some(&kept.to_json()));
     }
-    bytes(kept.encode())
+    binary_response(kept.encode())
 }
 
 /// Parses the operation from a POST body. For a GET, returns the default given in `question`.

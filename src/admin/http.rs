@@ -5,7 +5,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode};
 use serde::Serialize;
-use sunstar_reactor::{GroupReason, GroupRefusal};
+use sunstar_reactor::{GroupError, GroupRefusal};
 
 /// The size limit of a request body. It fits a move that lists every slot individually, even if indented.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -14,7 +14,6 @@ pub(super) const CORE_UNRESPONSIVE: &str = "a core does not answer";
 
 pub(super) type HttpResponse = Response<Full<Bytes>>;
 
-/// Reads the request's whole body.
 pub(super) async fn read_body(request: Request<Incoming>) -> Result<Request<Bytes>, String> {
     let (head, body) = request.into_parts();
     let body =
@@ -22,8 +21,7 @@ pub(super) async fn read_body(request: Request<Incoming>) -> Result<Request<Byte
     Ok(Request::from_parts(head, body.to_bytes()))
 }
 
-/// Encodes a result's value or error as a JSON response.
-pub(super) fn respond<T: Serialize>(answer: &Result<T, GroupRefusal>) -> HttpResponse {
+pub(super) fn result_response<T: Serialize>(answer: &Result<T, GroupRefusal>) -> HttpResponse {
     match answer {
         Ok(value) => json(StatusCode::OK, Some(value)),
         Err(refusal) => json(status_code(refusal.reason), Some(refusal)),
@@ -31,41 +29,40 @@ pub(super) fn respond<T: Serialize>(answer: &Result<T, GroupRefusal>) -> HttpRes
 }
 
 /// Returns the HTTP status for a rejection, which indicates whether a retry may succeed.
-fn status_code(reason: GroupReason) -> StatusCode {
+fn status_code(reason: GroupError) -> StatusCode {
     match reason {
-        GroupReason::UnknownGroup => StatusCode::NOT_FOUND,
-        GroupReason::UnknownNode | GroupReason::Invalid => StatusCode::BAD_REQUEST,
-        GroupReason::NoLeader | GroupReason::NotReady => StatusCode::SERVICE_UNAVAILABLE,
-        GroupReason::NoRoom => StatusCode::INSUFFICIENT_STORAGE,
-        GroupReason::NodeDown
-        | GroupReason::NodeUp
-        | GroupReason::UnderWay
-        | GroupReason::NoChange
-        | GroupReason::NotAMember
-        | GroupReason::NotALearner
-        | GroupReason::NotAVoter
-        | GroupReason::LastVoter
-        | GroupReason::Refused => StatusCode::CONFLICT,
+        GroupError::UnknownGroup => StatusCode::NOT_FOUND,
+        GroupError::UnknownNode | GroupError::Invalid => StatusCode::BAD_REQUEST,
+        GroupError::NoLeader | GroupError::NotReady => StatusCode::SERVICE_UNAVAILABLE,
+        GroupError::NoRoom => StatusCode::INSUFFICIENT_STORAGE,
+        GroupError::NodeDown
+        | GroupError::NodeUp
+        | GroupError::UnderWay
+        | GroupError::NoChange
+        | GroupError::NotAMember
+        | GroupError::NotALearner
+        | GroupError::NotAVoter
+        | GroupError::LastVoter
+        | GroupError::Refused => StatusCode::CONFLICT,
     }
 }
 
 pub(super) fn text(code: StatusCode, body: impl Into<Bytes>) -> HttpResponse {
-    response(code, "text/plain; charset=utf-8", body.into())
+    build_response(code, "text/plain; charset=utf-8", body.into())
 }
 
-/// A response with a binary body.
-pub(super) fn bytes(body: Vec<u8>) -> HttpResponse {
-    response(StatusCode::OK, "application/octet-stream", body.into())
+pub(super) fn binary_response(body: Vec<u8>) -> HttpResponse {
+    build_response(StatusCode::OK, "application/octet-stream", body.into())
 }
 
 pub(super) fn json<T: Serialize>(code: StatusCode, value: Option<&T>) -> HttpResponse {
     match value.map(serde_json::to_vec) {
-        Some(Ok(body)) => response(code, "application/json", body.into()),
+        Some(Ok(body)) => build_response(code, "application/json", body.into()),
         _ => text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE),
     }
 }
 
-pub(super) fn response(code: StatusCode, kind: &'static str, body: Bytes) -> HttpResponse {
+pub(super) fn build_response(code: StatusCode, kind: &'static str, body: Bytes) -> HttpResponse {
     let response = Response::builder().status(code).header(CONTENT_TYPE, kind);
     response.body(Full::new(body)).expect("a status and one header are valid")
 }

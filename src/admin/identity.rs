@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderValue};
 use sunstar_base::ClusterId;
-use sunstar_reactor::{GroupReason, GroupRefusal};
+use sunstar_reactor::{GroupError, GroupRefusal};
 
 use super::http::{HttpResponse, json, text};
 
@@ -23,12 +23,11 @@ pub(super) fn check_cluster(headers: &HeaderMap, own: ClusterId) -> Option<HttpR
     };
     (!meant.accepts(own)).then(|| {
         let message = format!("another cluster answers: {:016x}, not {:016x}", own.0, meant.0);
-        let (reason, remedy) = (GroupReason::Refused, "check the address".to_owned());
+        let (reason, remedy) = (GroupError::Refused, "check the address".to_owned());
         json(StatusCode::MISDIRECTED_REQUEST, Some(&GroupRefusal { reason, message, remedy }))
     })
 }
 
-/// Adds the header that names the cluster `own` to a response.
 pub(super) fn with_cluster_header(mut answer: HttpResponse, own: ClusterId) -> HttpResponse {
     let value = HeaderValue::try_from(format!("{:016x}", own.0)).expect("digits are valid");
     answer.headers_mut().insert(CLUSTER_HEADER, value);

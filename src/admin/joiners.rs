@@ -7,7 +7,7 @@
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use hyper::{HeaderMap, Request};
 use sunstar_base::{ClusterVersion, NodeId};
-use sunstar_reactor::{GroupReason, GroupRefusal};
+use sunstar_reactor::{GroupError, GroupRefusal};
 
 /// The newest cluster version supported by releases that state no version when they join.
 const LEGACY_VERSION_MAX: u8 = 5;
@@ -23,7 +23,7 @@ pub(super) fn check_version<B>(
     let newest = named.or_else(|| is_legacy_node(request.headers()).then_some(LEGACY_VERSION_MAX));
     let Some(newest) = newest.filter(|&it| it < in_force.0) else { return Ok(()) };
     Err(GroupRefusal {
-        reason: GroupReason::Refused,
+        reason: GroupError::Refused,
         message: format!(
             "the program of {node} is too old to join: it supports cluster versions up to {newest} \
              at most, and the cluster uses version {}",

@@ -37,8 +37,8 @@ pub use archiving::BackupThread;
 pub use identity::{CLUSTER_HEADER, parse_cluster_header};
 pub use pages::HostNames;
 pub use query::{
-    Detail, IdentityResult, Inbox, MapCopy, MemberIdentity, PendingResponse, Query, Responder,
-    SamplerOutput, post,
+    Detail, EncodableShardMap, IdentityResult, Inbox, MemberIdentity, PendingResponse, Query,
+    Responder, SamplerOutput, submit,
 };
 pub use reload::{ReloadJob, UnappliedSetting};
 pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
@@ -47,7 +47,7 @@ pub use routes::{ROUTES, Route};
 pub use server::{EXECUTOR_MEMLOCK, Server};
 // The request and response bodies, for clients of the administration port.
 pub use sunstar_reactor::{
-    EpochView, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
+    EpochView, GroupError, GroupMembers, GroupOperation, GroupPlacement, GroupProgress,
     GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView,
 };
 pub use sunstar_resp::checked_setting;

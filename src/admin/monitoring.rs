@@ -9,7 +9,7 @@ use sunstar_base::Micros;
 use sunstar_metrics::{ClusterHealth, NodeReport, STATUS_PAGE_HTML, Sample, Scrape};
 
 use super::call::Context;
-use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, response, text};
+use super::http::{CORE_UNRESPONSIVE, HttpResponse, build_response, json, text};
 use super::query::{Detail, Inbox, Query, query};
 use super::timeout::with_timeout;
 
@@ -25,20 +25,21 @@ const SUMMARY_POLLS_MAX: usize = 6;
 const SUMMARY_POLL_INTERVAL: Micros = Micros::from_millis(100);
 
 pub(super) fn status_page() -> HttpResponse {
-    let mut answer = response(StatusCode::OK, "text/html; charset=utf-8", STATUS_PAGE_HTML.into());
+    let mut answer =
+        build_response(StatusCode::OK, "text/html; charset=utf-8", STATUS_PAGE_HTML.into());
     answer.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(PAGE_POLICY));
     answer
 }
 
 pub(super) async fn overview(call: &Context<'_>) -> HttpResponse {
-    json(StatusCode::OK, collect(call.inbox).await.map(|survey| survey.overview()).as_ref())
+    json(StatusCode::OK, get_health(call.inbox).await.map(|survey| survey.overview()).as_ref())
 }
 
-pub(super) async fn usage(call: &Context<'_>) -> HttpResponse {
-    json(StatusCode::OK, collect(call.inbox).await.map(|survey| survey.usage()).as_ref())
+pub(super) async fn handle_usage(call: &Context<'_>) -> HttpResponse {
+    json(StatusCode::OK, get_health(call.inbox).await.map(|survey| survey.usage()).as_ref())
 }
 
-async fn collect(inbox: &Inbox) -> Option<ClusterHealth> {
+async fn get_health(inbox: &Inbox) -> Option<ClusterHealth> {
     let ask = |refresh_stale| {
         query(inbox, move |responder| Query::ClusterHealth { refresh_stale, responder })
     };
@@ -53,19 +54,20 @@ async fn collect(inbox: &Inbox) -> Option<ClusterHealth> {
     survey
 }
 
-pub(super) async fn metrics(call: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_metrics(call: &Context<'_>) -> HttpResponse {
     let (inbox, with_groups) = (call.inbox, call.has_option("groups=1"));
     let observation = query(inbox, Query::LatestSample);
     let report = with_timeout(SCRAPE_TIMEOUT, node_report(inbox, false)).await.flatten();
     let Some(observation) = observation.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE);
     };
-    let sample = report.map(|report| Sample::new(report, (call.update_usage)(observation.host)));
+    let sample =
+        report.map(|report| Sample::new(report, (call.update_usage)(observation.host_stats)));
     let scrape = Scrape { sample, digest: observation.digest.clone(), with_groups };
-    response(StatusCode::OK, Scrape::CONTENT_TYPE, scrape.encode().into())
+    build_response(StatusCode::OK, Scrape::CONTENT_TYPE, scrape.encode().into())
 }
 
-pub(super) async fn status(call: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_status(call: &Context<'_>) -> HttpResponse {
     json(StatusCode::OK, node_report(call.inbox, call.has_option("hash=1")).await.as_ref())
 }
 
@@ -75,7 +77,7 @@ async fn node_report(inbox: &Inbox, with_hash: bool) -> Option<NodeReport> {
     query(inbox, |responder| Query::Status { detail, responder }).await
 }
 
-pub(super) async fn ready(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_readiness(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {
     match node_report(inbox, false).await.map(|report| report.unready_reasons()) {
         Some(reasons) if reasons.is_empty() => text(StatusCode::OK, "ready\n"),
         Some(reasons) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", reasons.join("\n"))),
@@ -83,7 +85,7 @@ pub(super) async fn ready(&Context { inbox, .. }: &Context<'_>) -> HttpResponse 
     }
 }
 
-pub(super) async fn health(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_health(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {
     #[derive(Serialize)]
     struct Health {
         healthy: bool,

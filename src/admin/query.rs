@@ -89,7 +89,7 @@ pub enum Query {
     /// Reports this node's load or state to the shard master.
     Report(MasterRequest, Responder<AdminOutcome>),
     /// Requests this node's current shard map.
-    Map(Responder<Box<dyn MapCopy>>),
+    ShardMap(Responder<Box<dyn EncodableShardMap>>),
     /// Asks for the cluster version that is in force, as far as this node knows.
     Version(Responder<ClusterVersion>),
     /// Publishes the latest result of the metrics sampler.
@@ -120,7 +120,7 @@ pub enum Query {
 }
 
 /// A copy of the shard map. The admin thread encodes it, to keep that work off core 0.
-pub trait MapCopy: Send {
+pub trait EncodableShardMap: Send {
     /// The map in the format of `schema/map-file.md`.
     fn encode(&self) -> Vec<u8>;
 
@@ -145,7 +145,7 @@ pub struct SamplerOutput {
     /// The node's health and recent history.
     pub digest: Arc<Digest>,
     /// Process and machine statistics.
-    pub host: HostStats,
+    pub host_stats: HostStats,
     /// The shard master's answer to this node's report of its load.
     pub forecast: Option<Forecast>,
     /// The shard master's last answer to this node's report of its state.
@@ -212,12 +212,15 @@ pub(super) fn query<T: Any, Q: FnOnce(Responder<T>) -> Query>(
     inbox: &Inbox,
     question: Q,
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
-    let PendingResponse(receiver, _) = post(inbox, question);
+    let PendingResponse(receiver, _) = submit(inbox, question);
     async move { with_timeout(QUERY_TIMEOUT, receiver.recv_async()).await?.ok().map(downcast_response) }
 }
 
 /// Sends a query to core 0, and returns the receiver for its response.
-pub fn post<T>(inbox: &Inbox, question: impl FnOnce(Responder<T>) -> Query) -> PendingResponse<T> {
+pub fn submit<T>(
+    inbox: &Inbox,
+    question: impl FnOnce(Responder<T>) -> Query,
+) -> PendingResponse<T> {
     let (sender, receiver) = flume::bounded(1);
     inbox.post(question(Responder(sender, PhantomData)));
     PendingResponse(receiver, PhantomData)

@@ -20,11 +20,10 @@ use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::Reason;
 use sunstar_reactor::{AdminOutcome, EpochView, GroupMembers, GroupOperation, PlacementOperation};
 
-use super::query::{Inbox, MemberIdentity, Query, Responder, post};
+use super::query::{Inbox, MemberIdentity, Query, Responder, submit};
 use super::replacement::{advance_replacement, is_member};
 use super::threads;
 
-/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::admin::readmission";
 
 /// The timeout of one query to core 0. A failed readmission is retried while the node is rejected.
@@ -38,12 +37,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 ///
 /// # Errors
 /// If the thread cannot be spawned.
-pub fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
+pub fn spawn_thread(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
     let (sender, refused) = flume::bounded::<Vec<(NodeId, bool)>>(1);
     let run = move || {
         for (node, is_overdue) in refused.iter().flatten() {
             if is_overdue {
-                replace(node, &inbox);
+                replace_node(node, &inbox);
             } else if let Some(incarnation) = readmit(node, &inbox) {
                 tracing::info!(target: LOG_TARGET, %node, %incarnation, "a new node has the ID of a removed one");
             }
@@ -58,7 +57,7 @@ pub fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
     clippy::disallowed_methods,
     reason = "this thread is no core, and has no timer to wake it"
 )]
-fn replace(node: NodeId, inbox: &Inbox) {
+fn replace_node(node: NodeId, inbox: &Inbox) {
     let mut step = pin!(advance_replacement(node, None, inbox));
     loop {
         match step.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
@@ -124,7 +123,7 @@ fn query_core<T: 'static>(
     inbox: &Inbox,
     question: impl FnOnce(Responder<T>) -> Query,
 ) -> Option<T> {
-    post(inbox, question).recv_timeout(QUERY_TIMEOUT).ok()
+    submit(inbox, question).recv_timeout(QUERY_TIMEOUT).ok()
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 
-/// The `tracing` target of reload warnings, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::reloading";
 
 /// A job that reloads the node's settings and returns the unapplied ones. It blocks, so no core may run it.

@@ -33,13 +33,12 @@
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, NodeId};
-use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, GroupReason, GroupRefusal};
+use sunstar_reactor::{AdminOutcome, GroupError, GroupMembers, GroupOperation, GroupRefusal};
 
 use super::call::Context;
-use super::http::{HttpResponse, respond, text};
+use super::http::{HttpResponse, result_response, text};
 use super::query::{Inbox, MemberIdentity, Query, query};
 
-/// The maximum number of groups that are queried concurrently.
 const CONCURRENT_QUERIES: usize = 64;
 
 /// The progress of replacing a node's data directory.
@@ -97,17 +96,16 @@ struct ReplaceRequest {
     incarnation: Option<Incarnation>,
 }
 
-/// Answers a request to `/member/<name>`.
 pub(super) async fn handle_member(call: &Context<'_>) -> HttpResponse {
     let &Context { parameter: name, inbox, .. } = call;
     let Ok(node) = name.parse::<NodeId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no node: try /member/n2\n"));
     };
     if call.request.method() != Method::POST {
-        return respond(&identity_of(node, None, inbox).await.map(|known| known.0));
+        return result_response(&identity_of(node, None, inbox).await.map(|known| known.0));
     }
     match call.body::<ReplaceRequest>("request") {
-        Ok(wanted) => respond(&advance_replacement(node, wanted.incarnation, inbox).await),
+        Ok(wanted) => result_response(&advance_replacement(node, wanted.incarnation, inbox).await),
         Err(cause) => text(StatusCode::BAD_REQUEST, cause),
     }
 }
@@ -121,12 +119,12 @@ async fn identity_of(
         query(inbox, move |responder| Query::NodeIdentity { node, new_incarnation, responder });
     let known = answered.await.flatten();
     let known = known.ok_or_else(|| GroupRefusal {
-        reason: GroupReason::UnknownNode,
+        reason: GroupError::UnknownNode,
         message: format!("{node} is no other node of the cluster"),
         remedy: "ask another node than the one that is to be replaced".to_owned(),
     })?;
     known.map_err(|error| GroupRefusal {
-        reason: GroupReason::NoRoom,
+        reason: GroupError::NoRoom,
         message: error.to_string(),
         remedy: "make room, or ask another node: the others learn of it from there".to_owned(),
     })
@@ -160,7 +158,7 @@ pub(super) async fn advance_replacement(
         }
     }
     if is_first && !is_named {
-        return Err(nothing_to_replace(node));
+        return Err(no_replacement_error(node));
     }
     let out = groups.iter().all(|group| group.step >= ReplacementStep::OldOut);
     let mut accepted = identity.incarnation == Some(incarnation);
@@ -174,7 +172,6 @@ pub(super) async fn advance_replacement(
     Ok(Replacement { node, incarnation, accepted, up, groups })
 }
 
-/// Determines which incarnation of the node to accept.
 fn choose(
     identity: &MemberIdentity,
     wanted: Option<Incarnation>,
@@ -190,28 +187,28 @@ fn choose(
         (Some(wanted), _) => {
             let message = format!("{node} does not try to connect as incarnation {wanted}");
             let remedy = "start it on its new data directory; /status names who is refused";
-            return refusal(GroupReason::Invalid, message, remedy);
+            return refusal(GroupError::Invalid, message, remedy);
         }
         (None, &[one]) => one,
-        (None, &[]) => present.ok_or_else(|| nothing_to_replace(node))?,
+        (None, &[]) => present.ok_or_else(|| no_replacement_error(node))?,
         (None, several) => {
             let names: Vec<String> = several.iter().map(Incarnation::to_string).collect();
             let message = format!("{node} tries to connect as {}", names.join(" and as "));
-            return refusal(GroupReason::Invalid, message, "name one with --incarnation");
+            return refusal(GroupError::Invalid, message, "name one with --incarnation");
         }
     };
     match known {
         Some(old) if identity.up && old != incarnation => {
             let message = format!("{node} is up as incarnation {old}");
-            refusal(GroupReason::NodeUp, message, "stop it first: its data is not lost")
+            refusal(GroupError::NodeUp, message, "stop it first: its data is not lost")
         }
         _ => Ok(incarnation),
     }
 }
 
-fn nothing_to_replace(node: NodeId) -> GroupRefusal {
+fn no_replacement_error(node: NodeId) -> GroupRefusal {
     GroupRefusal {
-        reason: GroupReason::NoChange,
+        reason: GroupError::NoChange,
         message: format!("no other incarnation of {node} is refused here"),
         remedy: "start it on its new data directory, and ask a node that refuses it".to_owned(),
     }
@@ -237,7 +234,7 @@ async fn advance_in_group(
             let step = current_step(&members, node, incarnation);
             Ok(Some(GroupReplacement { group, step, trouble: None }))
         }
-        Err(refusal) if refusal.reason == GroupReason::NodeUp => Err(refusal),
+        Err(refusal) if refusal.reason == GroupError::NodeUp => Err(refusal),
         Err(refusal) => Ok(Some(GroupReplacement { group, step: begun, trouble: Some(refusal) })),
     }
 }
@@ -273,7 +270,7 @@ fn query_group(
         match answered.await {
             Some(AdminOutcome::Group(answer)) => answer,
             _ => Err(GroupRefusal {
-                reason: GroupReason::NoLeader,
+                reason: GroupError::NoLeader,
                 message: format!("the leader of {group} does not answer"),
                 remedy: "ask again shortly".to_owned(),
             }),

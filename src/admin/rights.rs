@@ -31,7 +31,7 @@ pub struct AuthRequest {
     /// The request's Basic authentication credentials, if any.
     pub credentials: Option<Credentials>,
     /// The client's address.
-    pub from: SocketAddr,
+    pub client: SocketAddr,
     /// The permission that the request's route requires.
     pub permission: Permission,
     /// The request's method and path.
@@ -51,21 +51,20 @@ pub enum Denied {
 impl Permission {
     /// Whether `user` has this permission.
     pub fn is_held_by(self, user: &User) -> bool {
-        let may_run = |id: Id| user.permits(CommandRequest::named(id.command()), None);
+        let may_run = |id: Id| user.permits(CommandRequest::by_name(id.command()), None);
         match self {
             Self::ReadStatus => may_run(Id::INFO) || Self::ManageNode.is_held_by(user),
             Self::ManageNode | Self::ChangeCluster => {
-                user.permits(CommandRequest::administration(), None)
+                user.permits(CommandRequest::for_admin(), None)
             }
             Self::ReadKeyNames | Self::BackUp => {
-                user.permits(CommandRequest::administration(), Some(KeyAccess::READ))
+                user.permits(CommandRequest::for_admin(), Some(KeyAccess::READ))
             }
             Self::ListUsers => may_run(Id::ACL_LIST),
             Self::EditUsers => may_run(Id::ACL_SETUSER),
         }
     }
 
-    /// Returns the ACL rule that grants this permission.
     pub(super) const fn acl_rule(self) -> &'static str {
         match self {
             Self::ReadStatus => "+info",

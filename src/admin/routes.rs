@@ -17,30 +17,31 @@ pub static ROUTES: &[Route] = &[
     get("/", Requires(ReadStatus), |_| Box::pin(async { monitoring::status_page() })),
     get("/overview", Requires(ReadStatus), |call| Box::pin(monitoring::overview(call)))
         .example(None),
-    get("/usage", Requires(ReadKeyNames), |call| Box::pin(monitoring::usage(call))).example(None),
-    get("/metrics", Requires(ReadStatus), |call| Box::pin(monitoring::metrics(call))),
+    get("/usage", Requires(ReadKeyNames), |call| Box::pin(monitoring::handle_usage(call)))
+        .example(None),
+    get("/metrics", Requires(ReadStatus), |call| Box::pin(monitoring::handle_metrics(call))),
     get("/livez", Public, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
-    get("/readyz", Public, |call| Box::pin(monitoring::ready(call))),
-    get("/health", Requires(ReadStatus), |call| Box::pin(monitoring::health(call))),
-    get("/status", Requires(ReadStatus), |call| Box::pin(monitoring::status(call))),
+    get("/readyz", Public, |call| Box::pin(monitoring::handle_readiness(call))),
+    get("/health", Requires(ReadStatus), |call| Box::pin(monitoring::handle_health(call))),
+    get("/status", Requires(ReadStatus), |call| Box::pin(monitoring::handle_status(call))),
     get("/placement", Requires(ReadStatus), |call| Box::pin(cluster::handle_placement(call))),
-    post("/placement", DependsOnBody(cluster::placement_permission), |call| {
+    post_route("/placement", DependsOnBody(cluster::placement_permission), |call| {
         Box::pin(cluster::handle_placement(call))
     }),
     get("/map", Requires(ReadStatus), |call| Box::pin(cluster::handle_map(call))),
     get("/group/<id>", Requires(ReadStatus), |call| Box::pin(cluster::handle_group(call)))
         .example(Some("/group/1")),
-    post("/group/<id>", DependsOnBody(cluster::group_permission), |call| {
+    post_route("/group/<id>", DependsOnBody(cluster::group_permission), |call| {
         Box::pin(cluster::handle_group(call))
     }),
     get("/member/<node>", Requires(ReadStatus), |call| Box::pin(replacement::handle_member(call)))
         .example(Some("/member/n2")),
-    post("/member/<node>", Requires(ChangeCluster), |call| {
+    post_route("/member/<node>", Requires(ChangeCluster), |call| {
         Box::pin(replacement::handle_member(call))
     }),
-    get("/users", Requires(ListUsers), |call| Box::pin(access::users(call))).example(None),
-    post("/users", Requires(EditUsers), |call| Box::pin(access::edit_users(call))),
-    post("/reload", Requires(ManageNode), |call| Box::pin(access::reload(call))),
+    get("/users", Requires(ListUsers), |call| Box::pin(access::handle_users(call))).example(None),
+    post_route("/users", Requires(EditUsers), |call| Box::pin(access::edit_users(call))),
+    post_route("/reload", Requires(ManageNode), |call| Box::pin(access::handle_reload(call))),
 ];
 
 /// One method at one path of the administration port.
@@ -50,29 +51,27 @@ pub struct Route {
     pub method: &'static str,
     /// The route's path. It may end in a parameter such as `<id>`, which takes the rest of a request's path.
     pub path: &'static str,
-    requires: RouteAccess,
+    permission: RouteAccess,
     handler: Handler,
     /// The example path listed for this route in 404 responses, if any.
     example_path: Option<&'static str>,
 }
 
-/// The permission that a route requires.
 #[derive(Clone, Copy)]
 enum RouteAccess {
     Public,
     Requires(Permission),
-    /// The permission is determined from the request body by this function.
     DependsOnBody(fn(&[u8]) -> Permission),
 }
 
 type Handler = for<'a> fn(&'a Context<'a>) -> Pin<Box<dyn Future<Output = HttpResponse> + 'a>>;
 
-const fn get(path: &'static str, requires: RouteAccess, handler: Handler) -> Route {
-    Route { method: "GET", path, requires, handler, example_path: Some(path) }
+const fn get(path: &'static str, permission: RouteAccess, handler: Handler) -> Route {
+    Route { method: "GET", path, permission, handler, example_path: Some(path) }
 }
 
-const fn post(path: &'static str, requires: RouteAccess, handler: Handler) -> Route {
-    Route { method: "POST", path, requires, handler, example_path: None }
+const fn post_route(path: &'static str, permission: RouteAccess, handler: Handler) -> Route {
+    Route { method: "POST", path, permission, handler, example_path: None }
 }
 
 impl Route {
@@ -89,7 +88,6 @@ impl Route {
     }
 }
 
-/// A request's method and path, used to look up its route.
 pub(super) struct RequestTarget<'a> {
     /// The HTTP method. `HEAD` is mapped to `GET`, since `hyper` omits the body itself.
     method: &'a str,
@@ -112,7 +110,7 @@ impl<'a> RequestTarget<'a> {
         match self
             .route(self.method)
             .or(self.route("POST"))
-            .map_or(unlisted, |route| route.requires)
+            .map_or(unlisted, |route| route.permission)
         {
             Public => None,
             Requires(right) => Some(right),
@@ -124,7 +122,7 @@ impl<'a> RequestTarget<'a> {
         ROUTES.iter().find_map(|route| route.parameter(self.path)).unwrap_or_default()
     }
 
-    pub(super) async fn answer(&self, call: &Context<'_>) -> HttpResponse {
+    pub(super) async fn dispatch(&self, call: &Context<'_>) -> HttpResponse {
         if let Some(route) = self.route(self.method) {
             return (route.handler)(call).await;
         }

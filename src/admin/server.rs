@@ -23,7 +23,7 @@ use sunstar_base::{ClusterId, Micros};
 use sunstar_metrics::HostStats;
 use sunstar_tls::NodeTls;
 
-use super::admission::handle;
+use super::admission::handle_request;
 use super::call::UsageUpdater;
 use super::http::text;
 use super::identity;
@@ -35,12 +35,10 @@ use super::threads;
 use super::timeout::{POLL_INTERVAL, with_timeout};
 use super::transport::Transport;
 
-/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::admin::server";
 
 /// Bytes of lockable memory that the executor demands.
 pub const EXECUTOR_MEMLOCK: u64 = 512 << 10;
-/// The most connections that are served at once.
 const CONNECTIONS_MAX: usize = 64;
 /// How long a connection may take to begin its first request.
 const HANDSHAKE_TIMEOUT: Micros = Micros::from_secs(5);
@@ -53,7 +51,7 @@ const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
 /// Serves connections until it is dropped.
 pub struct Server {
     cluster: ClusterId,
-    connections: flume::Sender<(TcpStream, Context)>,
+    connections: flume::Sender<(TcpStream, ServerContext)>,
     /// Each open connection has a reference to the inbox, so the references count the connections.
     inbox: Arc<Inbox>,
     update_usage: UsageUpdater,
@@ -61,7 +59,7 @@ pub struct Server {
     is_refusing: Cell<bool>,
 }
 
-struct Context {
+struct ServerContext {
     cluster: ClusterId,
     address: SocketAddr,
     tls: Option<NodeTls>,
@@ -120,7 +118,7 @@ impl Server {
         // With Nagle's algorithm, the end of an answer would wait for the client's delayed acknowledgement.
         _ = stream.set_nodelay(true);
         let (inbox, update_usage) = (self.inbox.clone(), self.update_usage);
-        let visit = Context {
+        let visit = ServerContext {
             cluster: self.cluster,
             address,
             tls,
@@ -134,7 +132,7 @@ impl Server {
 }
 
 /// Serves incoming connections until the channel closes. Returns at once if glommio cannot start.
-fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, Context)>) {
+fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, ServerContext)>) {
     let builder =
         LocalExecutorBuilder::new(Placement::Unbound).preempt_timer(TIME_SLICE).io_memory(0);
     match builder.make() {
@@ -150,7 +148,7 @@ fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, Context)>) {
 }
 
 #[expect(unsafe_code, reason = "the runtime takes a socket that others accepted only by number")]
-async fn glommio_task(stream: TcpStream, visit: Context) {
+async fn glommio_task(stream: TcpStream, visit: ServerContext) {
     // SAFETY: the descriptor was just given up by its owner, and it is a connected socket.
     let stream = unsafe { glommio::net::TcpStream::from_raw_fd(stream.into_raw_fd()) };
     with_periodic_wake(serve_connection(stream, visit)).await;
@@ -177,8 +175,8 @@ async fn wake_periodically() {
     future::pending::<()>().await;
 }
 
-async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Context) {
-    let Context { cluster, address, tls, accepts_plain, hosts, inbox, update_usage } = &visit;
+async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: ServerContext) {
+    let ServerContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage } = &visit;
     let transport = match with_timeout(HANDSHAKE_TIMEOUT, Transport::open(stream, tls.as_ref()))
         .await
     {
@@ -199,13 +197,14 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
             (false, _) => {
                 let answer = match identity::check_cluster(request.headers(), *cluster) {
                     Some(refusal) => refusal,
-                    None => handle(request, *address, inbox, hosts, *update_usage).await,
+                    None => handle_request(request, *address, inbox, hosts, *update_usage).await,
                 };
                 identity::with_cluster_header(answer, *cluster)
             }
             // A kubelet has no client certificate, so plaintext probes get the status code without details.
             (true, true) => {
-                let status = handle(request, *address, inbox, hosts, *update_usage).await.status();
+                let status =
+                    handle_request(request, *address, inbox, hosts, *update_usage).await.status();
                 text(status, if status.is_success() { "ok\n" } else { "not ready\n" })
             }
             (true, false) => text(

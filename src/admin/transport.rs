@@ -10,8 +10,8 @@ use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite};
 use hyper::rt::ReadBufCursor;
 use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Tunnel};
 
-const READ_BYTES: usize = 4_096;
-const WRITE_BYTES: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 4_096;
+const WRITE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Transport<S> {
     stream: S,
@@ -51,7 +51,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.input.is_empty() && !self.tls.as_ref().is_some_and(Tunnel::is_ended) {
             ready!(self.poll_drain(context))?;
-            let mut bytes = [0; READ_BYTES];
+            let mut bytes = [0; READ_BUFFER_BYTES];
             let count = ready!(Pin::new(&mut self.stream).poll_read(context, &mut bytes))?;
             if count == 0 {
                 break;
@@ -100,7 +100,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> hyper::rt::Write for Transport<S> {
         let Some(tunnel) = &mut self.tls else {
             return Pin::new(&mut self.stream).poll_write(context, bytes);
         };
-        let count = bytes.len().min(WRITE_BYTES);
+        let count = bytes.len().min(WRITE_BYTES_MAX);
         tunnel.encrypt(&bytes[..count])?;
         Poll::Ready(Ok(count))
     }

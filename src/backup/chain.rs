@@ -9,12 +9,10 @@ use sunstar_wire::backup::{FieldReader, SlotOffsets, push_blob};
 use crate::marker::MarkerTracker;
 
 pub(crate) const MAGIC: &[u8; 8] = b"SUNSTARB";
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
-/// The size of a backup file's header.
 const HEADER_BYTES: usize = 40;
 
-/// The record kind for a chunk of a slot's data.
 const KIND_CHUNK: u8 = 1;
 const KIND_RESTORE_POINT: u8 = 2;
 const KIND_SETTINGS: u8 = 3;
@@ -41,9 +39,9 @@ pub fn parse_file_number(name: &str) -> Option<u64> {
 
 /// The IDs that all files of a backup share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
+pub struct BackupIds {
     /// The backup's random ID.
-    pub backup: u64,
+    pub backup_id: u64,
     /// The cluster that was backed up.
     pub cluster: ClusterId,
 }
@@ -58,7 +56,7 @@ pub struct RestorePoint {
     /// The wrapping sum of all slots' content hashes.
     pub content_hash: u64,
     /// Each slot's offset for converting its expiry times from log time to wall-clock time.
-    pub time_offsets: SlotOffsets,
+    pub expiry_offsets: SlotOffsets,
 }
 
 /// The decoded contents of one backup file.
@@ -100,7 +98,7 @@ impl BackupFile<'_> {
 /// Why a backup file is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// Bytes were changed, added or lost.
+    /// The file's checksum does not match: bytes were changed, added or lost.
     #[error("its checksum does not match")]
     BadChecksum,
     /// The file is not a Sunstar backup file.
@@ -135,12 +133,12 @@ impl From<WireError> for Damage {
 /// Verifies a backup's files in order, tracking each slot's content hash.
 #[derive(Clone, Debug)]
 pub struct Verifier {
-    identity: Identity,
+    identity: BackupIds,
     file_count: u64,
     /// The checksum of the last file.
     checksum: u32,
-    /// Each slot's last chunk, with `puts` summed over all chunks of the same transfer.
-    slots: Vec<Option<PieceSummary>>,
+    /// A summary of each slot's last chunk. Its `puts` is the total over all chunks of that copy of the slot.
+    slot_summaries: Vec<Option<PieceSummary>>,
     /// The number and time of the last restore point.
     last_restore_point: (u64, WallTime),
     restore_marker: MarkerTracker,
@@ -148,25 +146,25 @@ pub struct Verifier {
 
 impl Default for Verifier {
     fn default() -> Self {
-        Self::with_identity(Identity::default())
+        Self::with_identity(BackupIds::default())
     }
 }
 
 impl Verifier {
-    pub(crate) fn with_identity(identity: Identity) -> Self {
-        let slots = vec![None; SLOT_COUNT.into()];
+    pub(crate) fn with_identity(identity: BackupIds) -> Self {
+        let slot_summaries = vec![None; SLOT_COUNT.into()];
         Self {
             identity,
             file_count: 0,
             checksum: 0,
-            slots,
+            slot_summaries,
             last_restore_point: (0, WallTime(0)),
             restore_marker: MarkerTracker::default(),
         }
     }
 
     /// Returns the backup and cluster IDs from the first file.
-    pub const fn identity(&self) -> Identity {
+    pub const fn identity(&self) -> BackupIds {
         self.identity
     }
 
@@ -196,7 +194,7 @@ impl Verifier {
 
     /// Returns the content hash of `slot` after the chunks seen so far.
     pub(crate) fn content_hash(&self, slot: Slot) -> u64 {
-        self.slots[slot.position()]
+        self.slot_summaries[slot.position()]
             .map_or(0, |it| if it.ends_round { it.new_hash } else { PARTIAL_SLOT_HASH })
     }
 
@@ -213,10 +211,10 @@ impl Verifier {
             return Err(Damage::BadChecksum);
         }
         let format = fields.u32()?;
-        if format != FORMAT {
+        if format != FORMAT_VERSION {
             return Err(Damage::UnknownFormat(format));
         }
-        let identity = Identity { backup: fields.u64()?, cluster: ClusterId(fields.u64()?) };
+        let identity = BackupIds { backup_id: fields.u64()?, cluster: ClusterId(fields.u64()?) };
         let follows = (fields.u64()?, fields.u32()?) == (self.file_count, self.checksum);
         if !follows || self.file_count > 0 && identity != self.identity {
             return Err(Damage::OutOfSequence);
@@ -227,8 +225,8 @@ impl Verifier {
 
     fn header(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        out.extend(FORMAT.to_le_bytes());
-        for word in [self.identity.backup, self.identity.cluster.0, self.file_count] {
+        out.extend(FORMAT_VERSION.to_le_bytes());
+        for word in [self.identity.backup_id, self.identity.cluster.0, self.file_count] {
             out.extend(word.to_le_bytes());
         }
         out.extend(self.checksum.to_le_bytes());
@@ -240,7 +238,7 @@ impl Verifier {
     fn add_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
         let mut piece = PieceSummary::parse(bytes)?;
         let PieceSummary { slot, sequence, old_hash, new_hash, .. } = piece;
-        let follows = match self.slots[slot.position()] {
+        let follows = match self.slot_summaries[slot.position()] {
             _ if sequence == 0 => old_hash == 0 || old_hash == self.content_hash(slot),
             Some(last) => {
                 piece.put_hash = piece.put_hash.wrapping_add(last.put_hash);
@@ -254,15 +252,15 @@ impl Verifier {
         if !follows || piece.ends_round && old_hash == 0 && piece.put_hash != new_hash {
             return Err(Damage::InconsistentSlot(slot));
         }
-        self.restore_marker.apply(slot, bytes)?;
-        self.slots[slot.position()] = Some(piece);
+        self.restore_marker.apply_chunk(slot, bytes)?;
+        self.slot_summaries[slot.position()] = Some(piece);
         Ok(piece)
     }
 
     /// Verifies and records a restore point. Changes nothing on failure.
     fn add_restore_point(&mut self, cut: &RestorePoint) -> Result<(), Damage> {
         let (number, time) = self.last_restore_point;
-        let is_whole = self.slots.iter().flatten().all(|piece| piece.ends_round);
+        let is_whole = self.slot_summaries.iter().flatten().all(|piece| piece.ends_round);
         if !is_whole
             || cut.number != number + 1
             || cut.time <= time
@@ -278,25 +276,25 @@ impl Verifier {
 impl RestorePoint {
     fn encode(&self) -> Vec<u8> {
         let mut out = [self.number, self.time.0, self.content_hash].map(u64::to_le_bytes).concat();
-        self.time_offsets.encode(&mut out);
+        self.expiry_offsets.encode(&mut out);
         out
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, WireError> {
         let mut fields = FieldReader(bytes);
         let (number, time, content_hash) = (fields.u64()?, WallTime(fields.u64()?), fields.u64()?);
-        Ok(Self { number, time, content_hash, time_offsets: SlotOffsets::parse(&mut fields)? })
+        Ok(Self { number, time, content_hash, expiry_offsets: SlotOffsets::parse(&mut fields)? })
     }
 }
 
 /// Builds the next file of a backup.
-pub(crate) struct Writer {
+pub(crate) struct BackupWriter {
     /// The backup's verified state, including the records not yet sealed into a file.
     verifier: Verifier,
     buffer: Vec<u8>,
 }
 
-impl Writer {
+impl BackupWriter {
     pub(crate) fn new(verifier: Verifier) -> Self {
         Self { buffer: verifier.header(), verifier }
     }
@@ -322,10 +320,10 @@ impl Writer {
     }
 
     /// Appends a restore point. The caller must call `seal` next.
-    pub(crate) fn push_point(
+    pub(crate) fn push_restore_point(
         &mut self,
         time: WallTime,
-        time_offsets: SlotOffsets,
+        expiry_offsets: SlotOffsets,
     ) -> Result<RestorePoint, Damage> {
         let (number, last) = self.verifier.last_restore_point;
         // Force increasing times, because the clock may have been set back.
@@ -334,7 +332,7 @@ impl Writer {
             number: number + 1,
             time,
             content_hash: self.verifier.total_hash(),
-            time_offsets,
+            expiry_offsets,
         };
         self.verifier.add_restore_point(&cut)?;
         self.buffer.push(KIND_RESTORE_POINT);

@@ -4,19 +4,21 @@ use std::collections::VecDeque;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, Slot, WallTime};
-use sunstar_wire::backup::{BackupStep, FETCH_SLOTS_MAX, FetchRequest, Fetched, SNAPSHOT_LIFETIME};
+use sunstar_wire::backup::{
+    BackupStep, FETCH_SLOTS_MAX, FetchReply, FetchRequest, SNAPSHOT_LIFETIME,
+};
 
-use crate::chain::{Damage, FILE_TARGET_BYTES, Identity, RestorePoint, Verifier, Writer};
+use crate::chain::{BackupIds, BackupWriter, Damage, FILE_TARGET_BYTES, RestorePoint, Verifier};
 use crate::cut::{ConsistentCut, CutFinder};
 use crate::host::{BackupError, BackupIo, Progress, Replica, Request, request_all};
 use crate::rotation::SourceQueue;
 
-/// An open backup, to which restore points (cuts) can be added.
+/// An open backup, to which restore points can be added.
 pub struct Backup {
     id: u64,
-    writer: Writer,
+    writer: BackupWriter,
     cut_finder: CutFinder,
-    /// Each group's log index at the last consistent cut that this run found.
+    /// Each group's log index in the last consistent cluster state that this process found.
     log_indices: VecMap<GroupId, Index>,
 }
 
@@ -29,11 +31,11 @@ struct CopyTask {
 }
 
 impl Backup {
-    /// Begins a backup. Its first file is empty, and makes the identity durable before it is sent to any replica.
+    /// Begins a backup. Its first file is empty, and makes the backup's ID durable before any replica receives it.
     ///
     /// # Errors
-    /// If the part cannot be stored.
-    pub fn create(host: &mut dyn BackupIo, identity: Identity) -> Result<Self, BackupError> {
+    /// If the file cannot be stored.
+    pub fn create(host: &mut dyn BackupIo, identity: BackupIds) -> Result<Self, BackupError> {
         let mut backup = Self::resume(Verifier::with_identity(identity));
         backup.flush(host)?;
         host.sync()?;
@@ -42,10 +44,10 @@ impl Backup {
 
     /// Continues a backup whose files have all been read by the verifier `chain`.
     pub fn resume(chain: Verifier) -> Self {
-        let id = chain.identity().backup;
+        let id = chain.identity().backup_id;
         Self {
             id,
-            writer: Writer::new(chain),
+            writer: BackupWriter::new(chain),
             cut_finder: CutFinder::new(id),
             log_indices: VecMap::new(),
         }
@@ -73,7 +75,7 @@ impl Backup {
             return Err(refusal);
         }
         let dates = Slot::all().zip(&moment.slot_sources).map(|(slot, holder)| (slot, holder.1));
-        let cut = self.writer.push_point(moment.time, dates.collect());
+        let cut = self.writer.push_restore_point(moment.time, dates.collect());
         let cut = cut.map_err(|damage| BackupError::Fatal(damage.to_string()))?;
         self.flush(host)?;
         host.sync()?;
@@ -81,7 +83,7 @@ impl Backup {
         Ok(cut)
     }
 
-    /// Sets the users and settings for later restore points. The host must [`pack`](crate::pack) all further files.
+    /// Sets the users and settings for later restore points. The host must [`compress_file`](crate::compress_file) all further files.
     pub fn set_settings(&mut self, roster: &[u8]) {
         self.writer.push_settings(roster);
     }
@@ -91,8 +93,8 @@ impl Backup {
         self.cut_finder.retain_pins(host, 0);
     }
 
-    /// Fails if a group's log index has decreased since the last cut. Cuts are linearizable, so the cluster was rebuilt
-    /// or has lost writes, and its state must not become the newest restore point.
+    /// Fails if a group's log index has decreased since the last consistent state. Those are linearizable, so the
+    /// cluster was rebuilt or has lost writes, and its state must not become the newest restore point.
     fn check_no_rollback(&mut self, moment: &ConsistentCut) -> Result<(), BackupError> {
         for (Replica { group, .. }, image) in &moment.snapshots {
             if self.log_indices.insert(*group, image.index).is_some_and(|last| image.index < last) {
@@ -170,18 +172,20 @@ impl Backup {
         task: &mut CopyTask,
         response: &[u8],
     ) -> Result<usize, BackupError> {
-        let fetched = Fetched::parse(response).map_err(|error| source.transient_error(error))?;
+        let fetched = FetchReply::parse(response).map_err(|error| source.transient_error(error))?;
         let mut whole_bytes = 0;
         for bytes in fetched.chunks {
-            let piece =
-                self.writer.push_chunk(bytes).map_err(|damage| corruption(source, &damage))?;
+            let piece = self
+                .writer
+                .push_chunk(bytes)
+                .map_err(|damage| corruption_error(source, &damage))?;
             task.next_chunk = if piece.ends_round { 0 } else { piece.sequence + 1 };
             whole_bytes += if piece.old_hash == 0 { bytes.len() } else { 0 };
             if self.writer.buffered_bytes() >= FILE_TARGET_BYTES {
                 self.flush(host)?;
             }
         }
-        task.slots.drain(..task.slots.len().min(fetched.completed.into()));
+        task.slots.drain(..task.slots.len().min(fetched.slots_done.into()));
         Ok(whole_bytes)
     }
 
@@ -200,7 +204,7 @@ impl Backup {
 }
 
 /// Builds a fatal error for a corrupt chunk. Frames have checksums, so the replica's memory is bad and retries would fail.
-fn corruption(source: Replica, damage: &Damage) -> BackupError {
+fn corruption_error(source: Replica, damage: &Damage) -> BackupError {
     let cause = source.transient_error(damage);
     BackupError::Fatal(format!("{cause}; restart that node, then run the command again"))
 }

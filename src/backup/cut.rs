@@ -24,7 +24,7 @@ use sunstar_wire::map::ClusterView;
 use crate::host::{BackupError, BackupIo, Replica, Request, request_all};
 
 /// The initial time limit for pausing writes. It grows if the cluster is too slow.
-const PAUSE_MIN: Micros = Micros::from_millis(100);
+const WRITE_PAUSE_MIN: Micros = Micros::from_millis(100);
 
 /// The longest time for which a write pause is renewed.
 const RENEWED_PAUSE_MAX: Micros = Micros::from_secs(8);
@@ -43,20 +43,22 @@ pub(crate) struct ConsistentCut {
     pub(crate) slot_sources: Vec<(Replica, i64)>,
 }
 
-/// Finds consistent cuts of the cluster for one backup.
 pub(crate) struct CutFinder {
     backup_id: u64,
     /// The node that each group is copied from, and the time since which that node has been failing.
     sources: VecMap<GroupId, (NodeId, Option<WallTime>)>,
-    /// The time limit of the next write pause.
     pause_limit: Micros,
-    /// Whether the next attempt keeps renewing its write pause.
-    renew_pause: bool,
+    renews_write_pause: bool,
 }
 
 impl CutFinder {
     pub(crate) const fn new(backup_id: u64) -> Self {
-        Self { backup_id, sources: VecMap::new(), pause_limit: PAUSE_MIN, renew_pause: false }
+        Self {
+            backup_id,
+            sources: VecMap::new(),
+            pause_limit: WRITE_PAUSE_MIN,
+            renews_write_pause: false,
+        }
     }
 
     pub(crate) fn find_cut(
@@ -65,14 +67,17 @@ impl CutFinder {
     ) -> Result<ConsistentCut, BackupError> {
         let map = host.map()?;
         let (sources, paused) = self.choose_replicas(host, &map)?;
-        let collected = if std::mem::take(&mut self.renew_pause) {
-            self.pin_in_long_pause(host, &sources, &paused)
+        let collected = if std::mem::take(&mut self.renews_write_pause) {
+            self.pin_snapshots_in_long_pause(host, &sources, &paused)
         } else {
             self.pin_until_consistent(host, &sources, &paused, None)
         };
         request_all(host, &paused, |replica| {
             let image = collected.as_ref().ok().and_then(|(_, images)| images.get(&replica));
-            Request::Backup(self.backup_id, BackupStep::Resume { keep: image.map(|it| it.index) })
+            Request::Backup(
+                self.backup_id,
+                BackupStep::Resume { keep_index: image.map(|it| it.index) },
+            )
         });
         let (time, images) = collected?;
         let has_all_groups =
@@ -86,18 +91,18 @@ impl CutFinder {
 
     /// Asks the source replicas to keep only their newest `images` snapshots. If a request is lost, they expire later.
     pub(crate) fn retain_pins(&self, host: &mut dyn BackupIo, count: u8) {
-        let sources: Vec<_> = self.sources().collect();
+        let sources: Vec<_> = self.source_replicas().collect();
         request_all(host, &sources, |_| {
             Request::Backup(self.backup_id, BackupStep::KeepSnapshots { count })
         });
     }
 
-    fn sources(&self) -> impl Iterator<Item = Replica> {
+    fn source_replicas(&self) -> impl Iterator<Item = Replica> {
         self.sources.iter().map(|(&group, &(node, _))| Replica { group, node })
     }
 
-    /// Returns the sources, and the replicas to pause, which include them. All have just answered a read, so no
-    /// client is paused for a group that is down or a connection that is still to be made.
+    /// Returns the replicas to copy from, and a superset whose writes must be paused. All have just answered a read, so
+    /// clients are not paused while the backup waits for a group that is down or for a new connection.
     fn choose_replicas(
         &mut self,
         host: &mut dyn BackupIo,
@@ -107,7 +112,7 @@ impl CutFinder {
         let owners: VecSet<_> = map.slots.iter().map(|run| run.group).collect();
         self.sources
             .retain(|group, (node, _)| members.get(group).is_some_and(|it| it.contains(node)));
-        let mut candidates: Vec<_> = self.sources().collect();
+        let mut candidates: Vec<_> = self.source_replicas().collect();
         for view in &map.groups {
             let leaders = view.other_leaders.iter().chain([&view.leader]);
             candidates.extend(leaders.map(|&node| Replica { group: view.group, node }));
@@ -146,21 +151,24 @@ impl CutFinder {
     }
 
     /// Pins consistent snapshots during a write pause that the host keeps renewing.
-    fn pin_in_long_pause(
+    fn pin_snapshots_in_long_pause(
         &mut self,
         host: &mut dyn BackupIo,
         sources: &[Replica],
         paused: &[Replica],
     ) -> Result<(WallTime, VecMap<Replica, PinInfo>), BackupError> {
-        // Renew under another ID. With the backup's own ID, a renewal would replace the pending pin request.
+        // Renew the write pause under another ID. With the backup's own ID, a renewal would replace its snapshot request.
         let renewer = !self.backup_id;
-        let renewal = Request::Backup(renewer, BackupStep::PinSnapshot { pause: PAUSE_MAX });
+        let renewal =
+            Request::Backup(renewer, BackupStep::PinSnapshot { proposal_pause: PAUSE_MAX });
         let renewals: Vec<_> = paused.iter().map(|&replica| (replica, renewal.clone())).collect();
         let until = WallTime(host.now().0 + RENEWED_PAUSE_MAX.0);
         host.repeat(&renewals, RENEWED_PAUSE_MAX);
         let collected = self.pin_until_consistent(host, sources, paused, Some(until));
         host.repeat(&[], Micros(0));
-        request_all(host, paused, |_| Request::Backup(renewer, BackupStep::Resume { keep: None }));
+        request_all(host, paused, |_| {
+            Request::Backup(renewer, BackupStep::Resume { keep_index: None })
+        });
         collected
     }
 
@@ -186,20 +194,20 @@ impl CutFinder {
             }
             if is_confirmed {
                 self.pause_limit =
-                    Micros(self.pause_limit.0 - self.pause_limit.0 / 16).max(PAUSE_MIN);
+                    Micros(self.pause_limit.0 - self.pause_limit.0 / 16).max(WRITE_PAUSE_MIN);
                 return Ok((time, images));
             }
             if let Some(until) = renewed_until {
                 if host.now().0 >= until.0 {
                     break;
                 }
-                // Request the pause again, because a leader waits for its log to be applied only during the backup's
-                // own pause.
+                // Request the write pause again, because a leader waits for its log to be applied only during the
+                // backup's own pause.
                 continue;
             }
             if images.values().any(|image| !image.is_paused) {
                 let is_outlasted = host.now().0.saturating_sub(begun.0) >= PAUSE_MAX.0;
-                self.renew_pause = is_outlasted && self.pause_limit > PAUSE_MIN;
+                self.renews_write_pause = is_outlasted && self.pause_limit > WRITE_PAUSE_MIN;
                 self.pause_limit = Micros(2 * self.pause_limit.0).min(PAUSE_MAX);
                 break;
             }
@@ -214,9 +222,9 @@ impl CutFinder {
         &self,
         host: &mut dyn BackupIo,
         replicas: &[Replica],
-        pause: Micros,
+        proposal_pause: Micros,
     ) -> Result<VecMap<Replica, PinInfo>, BackupError> {
-        let pin = |_| Request::Backup(self.backup_id, BackupStep::PinSnapshot { pause });
+        let pin = |_| Request::Backup(self.backup_id, BackupStep::PinSnapshot { proposal_pause });
         let mut images = VecMap::new();
         for (response, &replica) in request_all(host, replicas, pin).into_iter().zip(replicas) {
             let image =

@@ -7,10 +7,10 @@ use sunstar_wire::backup::{BackupRequest, BackupStep};
 use sunstar_wire::client::{Outcome, ReplyView, RequestBuilder};
 use sunstar_wire::map::ClusterView;
 
-const DENIED: &str = "the user lacks a right: a backup takes `+@admin +get %R~*`";
+const PERMISSION_ERROR: &str = "the user lacks a right: a backup takes `+@admin +get %R~*`";
 
 /// The most bytes requested from one node per round trip. A core serves no client while it encodes its share.
-pub const NODE_BYTES_MAX: usize = 512 << 10;
+pub const FETCH_BYTES_MAX: usize = 512 << 10;
 
 /// Does the I/O of a backup.
 pub trait BackupIo {
@@ -28,11 +28,11 @@ pub trait BackupIo {
 
     /// Returns the most bytes to request from all nodes together in one `exchange`.
     fn exchange_bytes_max(&self) -> usize {
-        NODE_BYTES_MAX
+        FETCH_BYTES_MAX
     }
 
-    /// Resends `questions` several times a second, even during exchanges, until `limit` has passed or the next call.
-    /// Responses are ignored. Without this, no consistent cut can be found while slow commands run.
+    /// Resends `questions` several times a second, even during other requests, until `limit` has passed or this is
+    /// called again. Responses are ignored. Otherwise no consistent cluster state can be found while slow commands run.
     fn repeat(&mut self, questions: &[(Replica, Request)], limit: Micros) {
         let _ = (questions, limit);
     }
@@ -66,7 +66,7 @@ pub trait BackupIo {
 /// Why no restore point was added.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// Another attempt may succeed, and keeps what was copied.
+    /// A temporary failure. A retry may succeed, and keeps the data already copied.
     #[error("{0}")]
     Transient(String),
     /// The [`Backup`](super::Backup) must not be used again.
@@ -79,7 +79,7 @@ pub enum BackupError {
 pub struct Progress {
     /// Slots that are not up to date yet.
     pub slots_left: usize,
-    /// The bytes of full slot copies received since the last report. 0 if a source must not be throttled.
+    /// The bytes of full slot copies received since the last report; 0 if a source replica forbids throttling.
     pub full_copy_bytes: usize,
     /// The largest share of `full_copy_bytes` that came from one node.
     pub busiest_node_bytes: usize,
@@ -113,8 +113,8 @@ impl Request {
     /// Appends the request's frame to `out`.
     pub fn encode(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
         match self.clone() {
-            Self::Backup(backup, step) => {
-                BackupRequest { request, group, backup, step }.encode(out)
+            Self::Backup(backup_id, step) => {
+                BackupRequest { request, group, backup_id, step }.encode(out)
             }
             Self::Read => {
                 // The key is arbitrary, because even a `WrongSlot` response carries the log index.
@@ -129,7 +129,7 @@ impl Request {
 /// A replica's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// The index that a read was answered at.
+    /// The log index at which the replica served a read.
     pub index: Index,
     /// The encoded result of a `BackupStep`.
     pub value: Vec<u8>,
@@ -151,7 +151,7 @@ impl Response {
             }),
             _ if !reply.detail.is_empty() => Err(reply.detail.to_owned()),
             (Outcome::NotLeader, _) => Err("the group has no leader".to_owned()),
-            (Outcome::Denied, _) => Err(DENIED.to_owned()),
+            (Outcome::Denied, _) => Err(PERMISSION_ERROR.to_owned()),
             (outcome, _) => Err(format!("refused as {outcome:?}")),
         }
     }
@@ -170,7 +170,7 @@ pub(crate) fn request_all(
     named
         .map(|(response, replica)| {
             response.map_err(|cause| {
-                if cause == DENIED {
+                if cause == PERMISSION_ERROR {
                     BackupError::Fatal(cause)
                 } else {
                     replica.transient_error(cause)

@@ -25,10 +25,10 @@ mod rotation;
 mod tests;
 
 pub use chain::{
-    BackupFile, Damage, FILE_BYTES_MAX, Identity, RestorePoint, Verifier, file_name,
+    BackupFile, BackupIds, Damage, FILE_BYTES_MAX, RestorePoint, Verifier, file_name,
     parse_file_number,
 };
 pub use copy::Backup;
-pub use host::{BackupError, BackupIo, NODE_BYTES_MAX, Progress, Replica, Request, Response};
+pub use host::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, Replica, Request, Response};
 pub use marker::RESTORE_MARKER;
-pub use packing::{pack, unpack};
+pub use packing::{compress_file, decompress_file};

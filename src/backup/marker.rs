@@ -11,28 +11,28 @@ pub const RESTORE_MARKER: &[u8] = b"sunstar:restoring";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MarkerTracker {
     /// The databases that contain the marker key, by their storage numbers (which `SWAPDB` permutes).
-    databases: Vec<u8>,
+    marked_databases: Vec<u8>,
 }
 
 impl MarkerTracker {
     pub(crate) const fn is_set(&self) -> bool {
-        !self.databases.is_empty()
+        !self.marked_databases.is_empty()
     }
 
     /// Updates the tracked state of the marker key from the next chunk of `slot`.
-    pub(crate) fn apply(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), PieceError> {
+    pub(crate) fn apply_chunk(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), PieceError> {
         if slot != Slot::of_key(RESTORE_MARKER) {
             return Ok(());
         }
         let piece = Piece::parse(bytes)?;
         if (piece.header.sequence, piece.header.old_hash) == (0, 0) {
-            self.databases.clear();
+            self.marked_databases.clear();
         }
         for change in piece.changes() {
             let (Change::Put { name, .. } | Change::Remove { name }) = change;
             if name.key == RESTORE_MARKER && !name.is_record {
-                self.databases.retain(|&it| it != name.database);
-                self.databases
+                self.marked_databases.retain(|&it| it != name.database);
+                self.marked_databases
                     .extend(matches!(change, Change::Put { .. }).then_some(name.database));
             }
         }

@@ -4,7 +4,7 @@ use sunstar_base::checksum::crc32c;
 
 use crate::chain::{Damage, FILE_BYTES_MAX, MAGIC};
 
-const FORMAT: [u8; 4] = 2_u32.to_le_bytes();
+const FORMAT_VERSION: [u8; 4] = 2_u32.to_le_bytes();
 
 /// The compression level, at which one thread keeps up with several nodes at the default rate. From level 4 on,
 /// Zstandard may want a strategy that `.cargo/config.toml` leaves out of the build.
@@ -14,9 +14,9 @@ const ZSTD_LEVEL: i32 = 3;
 ///
 /// # Panics
 /// If there is no memory.
-pub fn pack(part: &[u8]) -> Vec<u8> {
+pub fn compress_file(part: &[u8]) -> Vec<u8> {
     let frame = zstd::bulk::compress(part, ZSTD_LEVEL).expect("any bytes can be compressed");
-    let mut file = [&MAGIC[..], &FORMAT, &frame].concat();
+    let mut file = [&MAGIC[..], &FORMAT_VERSION, &frame].concat();
     file.extend(crc32c(&file).to_le_bytes());
     file
 }
@@ -25,9 +25,10 @@ pub fn pack(part: &[u8]) -> Vec<u8> {
 ///
 /// # Errors
 /// If it is damaged.
-pub fn unpack(file: Vec<u8>) -> Result<Vec<u8>, Damage> {
+pub fn decompress_file(file: Vec<u8>) -> Result<Vec<u8>, Damage> {
     let Some((body, checksum)) = file.split_last_chunk() else { return Ok(file) };
-    let Some(frame) = body.strip_prefix(MAGIC).and_then(|it| it.strip_prefix(&FORMAT)) else {
+    let Some(frame) = body.strip_prefix(MAGIC).and_then(|it| it.strip_prefix(&FORMAT_VERSION))
+    else {
         return Ok(file);
     };
     if crc32c(body) != u32::from_le_bytes(*checksum) {
@@ -45,20 +46,23 @@ mod tests {
     #[test]
     fn packing_shrinks_round_trips_and_detects_flipped_bytes() {
         let part = b"key and value ".repeat(1_000);
-        let file = pack(&part);
+        let file = compress_file(&part);
         assert!(file.len() < 100);
-        assert_eq!(unpack(file.clone()), Ok(part));
+        assert_eq!(decompress_file(file.clone()), Ok(part));
         for at in 0..file.len() {
             let mut flipped = file.clone();
             flipped[at] ^= 1;
-            let read =
-                unpack(flipped).and_then(|it| crate::Verifier::default().read(&it).map(drop));
+            let read = decompress_file(flipped)
+                .and_then(|it| crate::Verifier::default().read(&it).map(drop));
             assert!(read.is_err(), "byte {at}");
         }
     }
 
     #[test]
     fn a_part_that_would_be_too_long_is_refused_before_it_is_unpacked() {
-        assert_eq!(unpack(pack(&vec![0; (16 << 20) + 1])), Err(Damage::BadRecord));
+        assert_eq!(
+            decompress_file(compress_file(&vec![0; (16 << 20) + 1])),
+            Err(Damage::BadRecord)
+        );
     }
 }

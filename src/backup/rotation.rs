@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use sunstar_base::NodeId;
 use sunstar_base::collections::VecMap;
 
-use crate::host::{NODE_BYTES_MAX, Replica};
+use crate::host::{FETCH_BYTES_MAX, Replica};
 
 /// The most groups of one node that are fetched from at once.
 const GROUPS_PER_NODE_MAX: usize = 4;
@@ -32,7 +32,7 @@ impl SourceQueue {
     /// Dequeues the replicas to fetch from next, each with its share of `bytes_max`. Returns `None` if none is left.
     pub(crate) fn take_next(&mut self, bytes_max: usize) -> Option<VecMap<Replica, u32>> {
         self.0.retain(|_, queue| !queue.is_empty());
-        let node_bytes = bytes_max.checked_div(self.0.len())?.min(NODE_BYTES_MAX);
+        let node_bytes = bytes_max.checked_div(self.0.len())?.min(FETCH_BYTES_MAX);
         let shares = self.0.values_mut().flat_map(|queue| {
             let count = queue.len().min(GROUPS_PER_NODE_MAX);
             let bytes = u32::try_from(node_bytes / count).expect("at most a small constant");

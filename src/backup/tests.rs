@@ -7,20 +7,20 @@ use sunstar_base::{
 use sunstar_kv::{Command, Machine, Operation, Position, SlotContent, SlotPieces};
 use sunstar_wire::backup::{PinInfo, SlotOffsets};
 
-use crate::chain::Writer;
+use crate::chain::BackupWriter;
 use crate::cut::locate_slots;
-use crate::{BackupFile, Damage, Identity, Replica, Verifier};
+use crate::{BackupFile, BackupIds, Damage, Replica, Verifier};
 
 fn slot() -> Slot {
     Slot::of_key(b"a")
 }
 
-fn machine(version: ClusterVersion) -> Machine {
+fn new_machine(version: ClusterVersion) -> Machine {
     Machine::with_version(version, GroupId(1), &SlotSet::full())
 }
 
 /// Executes an encoded command in its own log entry, at log time `time_ms`.
-fn execute(machine: &mut Machine, time_ms: u64, call: &[u8]) -> String {
+fn execute_encoded(machine: &mut Machine, time_ms: u64, call: &[u8]) -> String {
     let (index, sequence) = (machine.applied().0.next(), Sequence(1));
     machine.begin_entry(index, Term(1), WallTime(time_ms * 1_000));
     let session = machine.open_session(0).unwrap();
@@ -30,12 +30,12 @@ fn execute(machine: &mut Machine, time_ms: u64, call: &[u8]) -> String {
     String::from_utf8_lossy(&answer.reply.unwrap()).trim_end().to_owned()
 }
 
-fn run(machine: &mut Machine, time_ms: u64, words: &str) -> String {
-    execute(machine, time_ms, &call_of(words.split(' ')))
+fn run_command(machine: &mut Machine, time_ms: u64, words: &str) -> String {
+    execute_encoded(machine, time_ms, &call_of(words.split(' ')))
 }
 
-fn load(machine: &mut Machine, time_ms: u64, piece: &[u8]) -> String {
-    execute(machine, time_ms, &call_of([&b"LOADSLOT"[..], b"0", piece]))
+fn load_chunk(machine: &mut Machine, time_ms: u64, piece: &[u8]) -> String {
+    execute_encoded(machine, time_ms, &call_of([&b"LOADSLOT"[..], b"0", piece]))
 }
 
 fn split_into_chunks(mut round: SlotPieces, bytes: usize) -> Vec<Vec<u8>> {
@@ -43,23 +43,27 @@ fn split_into_chunks(mut round: SlotPieces, bytes: usize) -> Vec<Vec<u8>> {
 }
 
 /// Returns the chunks of a full copy of a slot, and those of a later incremental copy.
-fn full_and_incremental(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
-    let mut machine = machine(ClusterVersion::THIRD);
-    run(&mut machine, 1, "MSET a 1 {a}b 2");
+fn full_and_incremental_chunks(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
+    let mut machine = new_machine(ClusterVersion::THIRD);
+    run_command(&mut machine, 1, "MSET a 1 {a}b 2");
     let first = machine.backup_view();
-    run(&mut machine, 2, "DEL a");
-    run(&mut machine, 3, "SET {a}c 3 PX 500");
+    run_command(&mut machine, 2, "DEL a");
+    run_command(&mut machine, 3, "SET {a}c 3 PX 500");
     let rounds =
         [first.slot_chunks(slot(), None), machine.backup_view().slot_chunks(slot(), Some(&first))];
     rounds.map(|round| split_into_chunks(round, piece_bytes))
 }
 
-fn backup_files(backup: u64) -> [Vec<u8>; 2] {
-    let mut writer =
-        Writer::new(Verifier::with_identity(Identity { backup, cluster: ClusterId(0xc1) }));
-    full_and_incremental(1_000).map(|round| {
+fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
+    let mut writer = BackupWriter::new(Verifier::with_identity(BackupIds {
+        backup_id,
+        cluster: ClusterId(0xc1),
+    }));
+    full_and_incremental_chunks(1_000).map(|round| {
         writer.push_chunk(&round[0]).unwrap();
-        writer.push_point(WallTime(7), Slot::all().map(|slot| (slot, -2)).collect()).unwrap();
+        writer
+            .push_restore_point(WallTime(7), Slot::all().map(|slot| (slot, -2)).collect())
+            .unwrap();
         writer.seal().1
     })
 }
@@ -74,7 +78,7 @@ fn the_format_is_the_documented_one() {
         content.apply(part.chunks[0].1).unwrap();
         let cut = part.restore_point.unwrap();
         assert_eq!(
-            (cut.time.0, cut.content_hash, cut.time_offsets.get(slot())),
+            (cut.time.0, cut.content_hash, cut.expiry_offsets.get(slot())),
             (time, content.content_hash(), -2)
         );
     }
@@ -106,23 +110,23 @@ fn rereading_a_changed_backup_file_fails() {
 
 #[test]
 fn inconsistent_chunks_are_not_written() {
-    let mut writer = Writer::new(Verifier::default());
+    let mut writer = BackupWriter::new(Verifier::default());
     let ([whole, changes], unfit) =
-        (full_and_incremental(1), Err(Damage::InconsistentSlot(slot())));
+        (full_and_incremental_chunks(1), Err(Damage::InconsistentSlot(slot())));
     assert_eq!(writer.push_chunk(&changes[0]), unfit, "changes to content that is not there");
-    let mut altered = full_and_incremental(1_000)[0].remove(0);
+    let mut altered = full_and_incremental_chunks(1_000)[0].remove(0);
     *altered.last_mut().unwrap() ^= 1;
     assert_eq!(writer.push_chunk(&altered), unfit, "a value that changed in a node's memory");
     writer.push_chunk(&whole[0]).unwrap();
     assert_eq!(writer.push_chunk(&whole[2]), unfit, "a gap");
     assert_eq!(
-        writer.push_point(WallTime(1), SlotOffsets::default()),
+        writer.push_restore_point(WallTime(1), SlotOffsets::default()),
         Err(Damage::BadRestorePoint(1))
     );
     for piece in whole.iter().chain(&changes) {
         writer.push_chunk(piece).unwrap();
     }
-    writer.push_point(WallTime(1), SlotOffsets::default()).unwrap();
+    writer.push_restore_point(WallTime(1), SlotOffsets::default()).unwrap();
 }
 
 #[test]
@@ -147,40 +151,40 @@ fn a_frozen_slot_is_used_only_if_no_newer_copy_can_exist() {
 
 #[test]
 fn a_restored_slot_keeps_expiry_times_and_once_results() {
-    let mut source = machine(ClusterVersion::THIRD);
-    run(&mut source, 1_000, "SET {a}lock x PXAT 9000");
-    run(&mut source, 1_000, "WATCH {a}absent");
+    let mut source = new_machine(ClusterVersion::THIRD);
+    run_command(&mut source, 1_000, "SET {a}lock x PXAT 9000");
+    run_command(&mut source, 1_000, "WATCH {a}absent");
     let once = "ONCE a 1000-1-1 1 INCR a";
-    assert_eq!(run(&mut source, 1_000, once), ":1");
+    assert_eq!(run_command(&mut source, 1_000, once), ":1");
     let raw = split_into_chunks(source.backup_view().slot_chunks(slot(), None), 1_000).remove(0);
     let mut content = SlotContent::new(slot());
     content.apply(&raw).unwrap();
-    let pieces = split_into_chunks(content.export_for_restore(5, None).contents(Index::ZERO), 1);
+    let pieces = split_into_chunks(content.export_for_restore(5, None).all_chunks(Index::ZERO), 1);
 
-    let refusal = load(&mut machine(ClusterVersion::SECOND), 1, &pieces[0]);
+    let refusal = load_chunk(&mut new_machine(ClusterVersion::SECOND), 1, &pieces[0]);
     assert!(refusal.starts_with("-ERR unknown command"), "{refusal}");
     // On the target, the wall-clock time 2,000 ms corresponds to the log time 52,000 ms.
-    let mut target = machine(ClusterVersion::THIRD);
+    let mut target = new_machine(ClusterVersion::THIRD);
     target.set_wall_clock_offset(-50_000_000);
-    run(&mut target, 52_000, "SET {a}old x");
-    assert!(load(&mut target, 52_000, &raw).starts_with("-ERR bad piece"), "it holds a mark");
+    run_command(&mut target, 52_000, "SET {a}old x");
+    assert!(load_chunk(&mut target, 52_000, &raw).starts_with("-ERR bad piece"), "it holds a mark");
     for piece in &pieces {
-        assert!(load(&mut target, 52_000, piece).starts_with("*3"));
+        assert!(load_chunk(&mut target, 52_000, piece).starts_with("*3"));
     }
-    assert_eq!(run(&mut target, 52_000, once), ":1");
-    assert_eq!(run(&mut target, 52_000, "PEXPIRETIME {a}lock"), ":9000");
-    assert_eq!(run(&mut target, 58_999, "EXISTS {a}lock {a}old"), ":1");
-    assert_eq!(run(&mut target, 59_000, "EXISTS {a}lock {a}old"), ":0");
+    assert_eq!(run_command(&mut target, 52_000, once), ":1");
+    assert_eq!(run_command(&mut target, 52_000, "PEXPIRETIME {a}lock"), ":9000");
+    assert_eq!(run_command(&mut target, 58_999, "EXISTS {a}lock {a}old"), ":1");
+    assert_eq!(run_command(&mut target, 59_000, "EXISTS {a}lock {a}old"), ":0");
     assert_eq!(target.state_hash(), target.recomputed_state_hash());
 }
 
 #[test]
 fn a_backup_file_reports_an_unfinished_restore() {
     let (slot, mut chain) = (Slot::of_key(crate::RESTORE_MARKER), Verifier::default());
-    let mut writer = Writer::new(Verifier::default());
+    let mut writer = BackupWriter::new(Verifier::default());
     for (key, is_restoring) in [(crate::RESTORE_MARKER, true), (b"{sunstar:restoring}", false)] {
         let export = SlotContent::new(slot).export_for_restore(1, Some((key, b"b1")));
-        writer.push_chunk(&split_into_chunks(export.contents(Index::ZERO), 1_000)[0]).unwrap();
+        writer.push_chunk(&split_into_chunks(export.all_chunks(Index::ZERO), 1_000)[0]).unwrap();
         assert_eq!(chain.read(&writer.seal().1).unwrap().is_restoring, is_restoring);
     }
 }

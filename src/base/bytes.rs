@@ -133,7 +133,6 @@ impl Eq for AlignedBuf {}
 /// The reference count is not atomic, because the value never leaves its core.
 #[derive(Clone, Default)]
 pub struct Bytes {
-    /// The backing storage, which holds at least `length` bytes.
     storage: Storage,
     length: usize,
 }

@@ -31,17 +31,17 @@ pub struct Policy {
 
 /// The values of `maxmemory-policy`, in Redis' order.
 pub const POLICIES: [(&str, Option<Policy>); 8] = {
-    const fn policy(order: Order, is_volatile: bool) -> Policy {
+    const fn new_policy(order: Order, is_volatile: bool) -> Policy {
         Policy { order, is_volatile }
     }
     [
-        ("volatile-lru", Some(policy(Order::LeastRecent, true))),
-        ("volatile-lfu", Some(policy(Order::LeastFrequent, true))),
-        ("volatile-random", Some(policy(Order::Random, true))),
-        ("volatile-ttl", Some(policy(Order::Soonest, true))),
-        ("allkeys-lru", Some(policy(Order::LeastRecent, false))),
-        ("allkeys-lfu", Some(policy(Order::LeastFrequent, false))),
-        ("allkeys-random", Some(policy(Order::Random, false))),
+        ("volatile-lru", Some(new_policy(Order::LeastRecent, true))),
+        ("volatile-lfu", Some(new_policy(Order::LeastFrequent, true))),
+        ("volatile-random", Some(new_policy(Order::Random, true))),
+        ("volatile-ttl", Some(new_policy(Order::Soonest, true))),
+        ("allkeys-lru", Some(new_policy(Order::LeastRecent, false))),
+        ("allkeys-lfu", Some(new_policy(Order::LeastFrequent, false))),
+        ("allkeys-random", Some(new_policy(Order::Random, false))),
         ("noeviction", None),
     ]
 };

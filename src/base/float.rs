@@ -32,7 +32,7 @@ pub fn text(number: f64) -> String {
         #[expect(clippy::cast_possible_truncation, reason = "a whole number within range")]
         return (number as i64).to_string();
     }
-    let (digits, last_place) = grisu::digits_of(number.abs());
+    let (digits, last_place) = grisu::decimal_digits(number.abs());
     let (digits, last_place) = (digits.to_string(), last_place as isize);
     let sign = if number < 0.0 { "-" } else { "" };
     let exponent = last_place + digits.len().cast_signed() - 1;

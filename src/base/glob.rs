@@ -38,9 +38,9 @@ pub fn matches_metered(
     text: &[u8],
     charge: &mut impl FnMut(u64) -> bool,
 ) -> Option<bool> {
-    let mut matcher = Matcher { charge, unreported_steps: 1 };
+    let mut matcher = Matcher { report_steps: charge, unreported_steps: 1 };
     let fits = matcher.run(pattern, text).ok()?;
-    (matcher.charge)(matcher.unreported_steps as u64).then_some(fits)
+    (matcher.report_steps)(matcher.unreported_steps as u64).then_some(fits)
 }
 
 /// A limit on one request's pattern matching outside the state machine, where matching blocks the core.
@@ -89,18 +89,18 @@ enum Token {
 /// The pattern tokens between two stars.
 #[derive(Clone, Copy)]
 struct Segment<'a> {
-    source: &'a [u8],
+    pattern: &'a [u8],
     /// The number of tokens, and thus of text bytes that the segment matches.
     width: usize,
     is_literal: bool,
 }
 
-/// The error returned when the `charge` callback aborts the match.
+/// The error returned when the metering callback aborts the match.
 struct Aborted;
 
 struct Matcher<'a, F> {
-    charge: &'a mut F,
-    /// The steps not yet reported to `charge`; below [`STEPS_PER_CALLBACK`] between calls of `charge_steps`.
+    report_steps: &'a mut F,
+    /// The steps not yet passed to `report_steps`; below [`STEPS_PER_CALLBACK`] between calls of `charge_steps`.
     unreported_steps: usize,
 }
 
@@ -137,7 +137,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         pattern: &mut &'p [u8],
         width_max: usize,
     ) -> Result<Option<Segment<'p>>, Aborted> {
-        let mut segment = Segment { source: pattern, width: 0, is_literal: true };
+        let mut segment = Segment { pattern, width: 0, is_literal: true };
         while let Some(part) = self.next_token(pattern)? {
             if segment.width == width_max {
                 return Ok(None);
@@ -145,7 +145,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
             segment.width += 1;
             segment.is_literal &= matches!(part, Token::Byte(_));
         }
-        segment.source = &segment.source[..segment.source.len() - pattern.len()];
+        segment.pattern = &segment.pattern[..segment.pattern.len() - pattern.len()];
         Ok(Some(segment))
     }
 
@@ -190,13 +190,13 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         segment: Segment<'_>,
         text: &[u8],
     ) -> Result<(bool, usize), Aborted> {
-        let mut source = segment.source;
+        let mut source = segment.pattern;
         for &byte in &text[..segment.width] {
             if self.next_token(&mut source)?.is_some_and(|part| !part.matches(byte)) {
-                return Ok((false, segment.source.len() - source.len()));
+                return Ok((false, segment.pattern.len() - source.len()));
             }
         }
-        Ok((true, segment.source.len()))
+        Ok((true, segment.pattern.len()))
     }
 
     /// Finds the leftmost match of a non-empty segment. `text` must be at least as long as the segment.
@@ -226,7 +226,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         segment: Segment<'_>,
         text: &[u8],
     ) -> Result<Option<usize>, Aborted> {
-        let (mut source, mut wanted) = (segment.source, Vec::with_capacity(segment.width));
+        let (mut source, mut wanted) = (segment.pattern, Vec::with_capacity(segment.width));
         // For each prefix of `wanted`, the length of its longest proper prefix that is also a suffix.
         let mut borders = Vec::with_capacity(segment.width);
         while let Some(Token::Byte(byte)) = self.next_token(&mut source)? {
@@ -275,7 +275,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         let (places, mut first) = (text.len() - segment.width + 1, 0);
         while first < places {
             let mut window = vec![true; (first + CLASS_TABLE_COST).min(places - first)];
-            let (mut source, mut offset) = (segment.source, first);
+            let (mut source, mut offset) = (segment.pattern, first);
             while !source.is_empty() && window.contains(&true) {
                 offset += self.filter_positions(&mut source, &text[offset..], &mut window)?;
             }
@@ -332,7 +332,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         self.unreported_steps += steps;
         if self.unreported_steps >= STEPS_PER_CALLBACK {
             self.unreported_steps -= STEPS_PER_CALLBACK;
-            if !(self.charge)(STEPS_PER_CALLBACK as u64) {
+            if !(self.report_steps)(STEPS_PER_CALLBACK as u64) {
                 return Err(Aborted);
             }
         }

@@ -78,7 +78,7 @@ rules! {
             collects_garbage,
             /// Whether each log entry carries a limit on the size of the group's state after applying it.
             has_allowances,
-            /// Whether groups are reconciled with each other after one has lost its majority.
+            /// Whether groups reconcile their slot ownership after one of them has lost its majority.
             reconciles,
             /// Whether `RESTORE` takes the payloads of Redis 8.
             restores_redis_8,
@@ -108,7 +108,7 @@ rules! {
             moves_lifetimes,
             /// Whether a blocked stream read returns its start IDs when slot migration splits its streams across groups.
             hands_back_waits,
-            /// Whether locks are on keys rather than on slots, and have a queue.
+            /// Whether transactions lock keys rather than whole slots, and queue for the locks.
             locks_keys,
             /// Whether a gateway runs scripts across groups itself, on copies of their keys.
             has_rehearsals,
@@ -138,7 +138,7 @@ rules! {
             removes_due_keys_per_command,
             /// Whether a group's log records the offset of the wall clock from log time.
             has_dates,
-            /// Whether a group's first leader after an outage records the elapsed time, and the other lanes wait for that.
+            /// Whether a group's first leader after an outage records the downtime before the group's other lanes continue.
             counts_outages,
             /// Whether a migrated slot keeps its own log time, instead of advancing the destination group's clock.
             has_slot_times,
@@ -176,7 +176,7 @@ rules! {
             credits_scripts,
             /// Whether a script may call `SWAPDB`.
             swaps_databases_in_scripts,
-            /// Whether `MEMORY USAGE` follows the allocator's sizes.
+            /// Whether `MEMORY USAGE` reports the sizes that the allocator actually reserves.
             reports_allocated_sizes,
             /// Whether Pub/Sub messages above 1 MiB are sent in chunks.
             has_long_messages,
@@ -196,7 +196,7 @@ rules! {
             meters_flushes,
             /// Whether a command stops serving blocked clients once serving them has added 64 MiB.
             bounds_serving_waiters,
-            /// Whether a group reads a transaction's `ticket` field and wall-clock time from its two-phase commit steps.
+            /// Whether two-phase commit steps carry the transaction's lock priority (`ticket`) and wall-clock time.
             has_transaction_terms,
             /// Whether a cross-group pop skips keys of the wrong type once its client has blocked.
             skips_keys_of_other_types,
@@ -242,7 +242,7 @@ rules! {
             has_provisioning_settings,
             /// Whether an entry can advance log time without removing expired keys, as `CLIENT PAUSE` requires.
             passes_time_alone,
-            /// Whether a group takes back a member whose former data directory has returned during its replacement.
+            /// Whether a member's replacement is undone if the node returns with its old data directory.
             undoes_replacements,
             /// Whether `LOADSLOT` accepts chunks with packed streams.
             loads_piece_format_6,
@@ -263,7 +263,7 @@ rules! {
             drains_when_full,
             /// Whether eviction queries the group leaders for their data sizes and sampled keys.
             surveys_leaders_for_eviction,
-            /// Whether a request for memory may forbid evicting keys for it.
+            /// Whether a memory reservation can specify that no keys may be evicted to satisfy it.
             can_forbid_eviction,
             /// Whether a cluster may be founded with several lanes.
             founds_with_lanes,
@@ -271,15 +271,16 @@ rules! {
             gathers_in_one_group,
             /// Whether a node that joins tells the shard master how much memory it has.
             takes_memory_of_new_nodes,
-            /// Whether a single transaction step (`GROUPED`) may cover all its slots in one group, and run scripts there.
+            /// Whether one two-phase commit step (`GROUPED`) may cover all of a transaction's slots in a group, and run
+            /// scripts.
             prepares_groups,
             /// Whether a blocking command that hits a lock queues only for that lock, even if no key is reserved for
             /// the command yet.
             waiter_awaits_one_lock,
         }
         SEVENTH {
-            /// Whether nodes never rely on a group without slots to confirm their user table, so that user changes need
-            /// not wait for such groups.
+            /// Whether groups without slots are excluded from confirming that the user table is current, so that user
+            /// changes need not wait for them.
             confirms_users_without_idle_groups,
             /// Whether a command's random seed mixes its slot, log time and log index as separate inputs.
             separates_draws,

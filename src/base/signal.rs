@@ -31,7 +31,7 @@ const UNKNOWN_COMMAND: &str = "ERR unknown command";
 const NOGROUP_PREFIX: &str = "NOGROUP";
 
 /// The error prefix for exceeded script limits. It must not change, because replaying version 3 entries depends on it.
-const SCRIPT_EXCEEDED: &str = "ERR Script exceeded";
+const SCRIPT_LIMIT_PREFIX: &str = "ERR Script exceeded";
 
 /// The classification of an error reply from a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl<'a> Signal<'a> {
             Some(Self::MalformedCall)
         } else if after(WAIT_FORGOTTEN).is_some() {
             Some(Self::WaitForgotten)
-        } else if after(SCRIPT_EXCEEDED).is_some() {
+        } else if after(SCRIPT_LIMIT_PREFIX).is_some() {
             Some(Self::ScriptExceeded)
         } else {
             let by_code = [

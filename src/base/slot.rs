@@ -56,12 +56,12 @@ impl fmt::Display for Slot {
 /// Whether `key` contains `{`, checking eight bytes per step. Few keys do, so there is no early exit.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
-    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    const LOW_BITS: u64 = u64::from_le_bytes([1; 8]);
     const BRACES: u64 = u64::from_le_bytes([b'{'; 8]);
     // The XOR turns each `{` into zero. The subtraction then sets the high bit of the first zero byte.
     let borrows = |word: &[u8; 8]| {
         let differences = u64::from_le_bytes(*word) ^ BRACES;
-        differences.wrapping_sub(ONES) & !differences
+        differences.wrapping_sub(LOW_BITS) & !differences
     };
     let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) else {
         return key.contains(&b'{');
@@ -71,7 +71,7 @@ fn has_brace(key: &[u8]) -> bool {
     if key.len() > 16 {
         found |= key[8..].as_chunks().0.iter().fold(0, |found, word| found | borrows(word));
     }
-    found & (ONES << 7) != 0
+    found & (LOW_BITS << 7) != 0
 }
 
 /// Returns the CRC16 of the key's hash tag. It is a separate function so that untagged keys spill no registers.
@@ -102,14 +102,14 @@ fn crc16(bytes: &[u8]) -> u16 {
     // Process the tail in one step as well, so that the table lookups are independent.
     match *tail {
         [] => crc,
-        [byte] => crc << 8 ^ crc_entry(0, byte ^ high),
+        [byte] => crc << 8 ^ crc_table_entry(0, byte ^ high),
         [first, second, ref rest @ ..] => {
-            let head =
-                crc_entry(rest.len() + 1, first ^ high) ^ crc_entry(rest.len(), second ^ low);
+            let head = crc_table_entry(rest.len() + 1, first ^ high)
+                ^ crc_table_entry(rest.len(), second ^ low);
             rest.iter()
                 .rev()
                 .enumerate()
-                .fold(head, |crc, (zeros, &byte)| crc ^ crc_entry(zeros, byte))
+                .fold(head, |crc, (zeros, &byte)| crc ^ crc_table_entry(zeros, byte))
         }
     }
 }
@@ -122,13 +122,12 @@ fn crc16(bytes: &[u8]) -> u16 {
 )]
 fn crc16_word(crc: u16, word: &[u8; 8]) -> u16 {
     let [high, low] = crc.to_be_bytes();
-    let head = crc_entry(7, word[0] ^ high) ^ crc_entry(6, word[1] ^ low);
-    (2..8).fold(head, |crc, at| crc ^ crc_entry(7 - at, word[at]))
+    let head = crc_table_entry(7, word[0] ^ high) ^ crc_table_entry(6, word[1] ^ low);
+    (2..8).fold(head, |crc, at| crc ^ crc_table_entry(7 - at, word[at]))
 }
 
-/// The checksum of `byte` followed by `zeros` zero bytes.
 #[inline]
-fn crc_entry(zeros: usize, byte: u8) -> u16 {
+fn crc_table_entry(zeros: usize, byte: u8) -> u16 {
     CRC16_TABLES[zeros][usize::from(byte)]
 }
 

@@ -102,18 +102,18 @@ impl fmt::Debug for SlotSet {
 mod tests {
     use super::*;
 
-    fn slot(number: u16) -> Slot {
+    fn test_slot(number: u16) -> Slot {
         Slot::new(number).expect("in range")
     }
 
     #[test]
     fn contains_inserted_slots_but_not_removed_ones() {
-        let mut set: SlotSet = [0, 63, 64, 16_383].into_iter().map(slot).collect();
-        set.remove(slot(64));
+        let mut set: SlotSet = [0, 63, 64, 16_383].into_iter().map(test_slot).collect();
+        set.remove(test_slot(64));
         let numbers: Vec<u16> = set.iter().map(Slot::number).collect();
         assert_eq!(numbers, [0, 63, 16_383]);
         assert_eq!(set.len(), 3);
-        assert!(!set.contains(slot(64)) && set.contains(slot(63)));
+        assert!(!set.contains(test_slot(64)) && set.contains(test_slot(63)));
     }
 
     #[test]

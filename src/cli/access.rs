@@ -1,4 +1,4 @@
-//! The flags with which every command that calls a cluster names its user and certificates.
+//! The user, password and TLS flags shared by all commands that connect to a cluster.
 
 use std::fs::File;
 use std::io::Read;
@@ -48,7 +48,8 @@ impl AccessFlags {
     /// # Errors
     /// Which file cannot be used, and why.
     pub fn read(&self) -> Result<Access, String> {
-        let access = access_as(self.user.as_deref(), read_password(self.password_file.as_deref())?);
+        let access =
+            access_with_login(self.user.as_deref(), read_password(self.password_file.as_deref())?);
         let own = self.cert.as_deref().map(|cert| (cert, self.key.as_deref().unwrap_or(cert)));
         let tls = match &self.cacert {
             _ if own.is_none() && self.key.is_some() => return Err("--key needs --cert".to_owned()),
@@ -61,7 +62,7 @@ impl AccessFlags {
 }
 
 /// Builds an `Access`, with credentials if a user or a password is given.
-pub fn access_as(user: Option<&str>, password: Option<Vec<u8>>) -> Access {
+pub fn access_with_login(user: Option<&str>, password: Option<Vec<u8>>) -> Access {
     if user.is_none() && password.is_none() {
         return Access::default();
     }
@@ -85,12 +86,12 @@ pub fn read_password(file: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
         (None, Some(value)) => (PASSWORD_VARIABLE.to_owned(), value.into_vec()),
         (None, None) => return Ok(None),
     };
-    only_line(&bytes)
+    parse_single_line(&bytes)
         .map(Some)
         .ok_or_else(|| format!("{source} must hold one line of 1 to {PASSWORD_MAX} bytes"))
 }
 
-fn only_line(bytes: &[u8]) -> Option<Vec<u8>> {
+fn parse_single_line(bytes: &[u8]) -> Option<Vec<u8>> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
     };
@@ -114,14 +115,14 @@ mod tests {
     fn a_password_is_one_line_however_it_was_saved() {
         for saved in [&b"a b"[..], b"a b\n\n", b"\xef\xbb\xbfa b\r\n", b"\xff\xfea\0 \0b\0\r\0\n\0"]
         {
-            assert_eq!(only_line(saved).unwrap(), b"a b");
+            assert_eq!(parse_single_line(saved).unwrap(), b"a b");
         }
-        assert_eq!(only_line(b"\t\n a b \n  \r\n").unwrap(), b" a b ");
-        assert_eq!(only_line(b"  \n").unwrap(), b"  ");
+        assert_eq!(parse_single_line(b"\t\n a b \n  \r\n").unwrap(), b" a b ");
+        assert_eq!(parse_single_line(b"  \n").unwrap(), b"  ");
         assert!(
             [&b""[..], b"\n", b" \n ", b"a\nb", &[b'a'; 2_049]]
                 .iter()
-                .all(|saved| only_line(saved).is_none())
+                .all(|saved| parse_single_line(saved).is_none())
         );
     }
 }

@@ -5,7 +5,7 @@
 /// decimal fraction; the size is rounded down to whole bytes.
 ///
 /// # Errors
-/// A text that says what was expected.
+/// If `text` is malformed. The message describes the expected format.
 pub fn parse(text: &str) -> Result<u64, String> {
     let wrong =
         || "not a size: write a number of bytes, or one such as 512MiB or 1.5GiB".to_owned();

@@ -21,7 +21,7 @@ impl Failure {
     }
 
     /// Creates a general failure, with exit code 1.
-    pub fn failed(cause: impl Display) -> Self {
+    pub fn general(cause: impl Display) -> Self {
         Self::new(cause, 1)
     }
 

@@ -12,7 +12,7 @@ use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches};
 
 pub use ports::with_default_host;
-use seconds::duration;
+use seconds::parse_duration;
 
 /// Returns the parser for a node address, which puts a bare port on 127.0.0.1.
 pub fn address_parser() -> impl TypedValueParser<Value = String> {
@@ -32,9 +32,9 @@ pub fn duration_flag(name: &'static str) -> Arg {
 /// Reads a number of seconds, or a duration such as `90s` or `5m`, which it rounds up.
 ///
 /// # Errors
-/// A text that says what was expected.
+/// If `text` is malformed. The message describes the expected format.
 pub fn whole_seconds(text: &str) -> Result<u64, String> {
-    duration(text).map(|span| span.as_secs() + u64::from(span.subsec_nanos() > 0))
+    parse_duration(text).map(|span| span.as_secs() + u64::from(span.subsec_nanos() > 0))
 }
 
 /// Decodes pairs of hexadecimal digits in either case.

@@ -13,13 +13,12 @@ use sunstar_base::{AlignedBuf, Micros};
 use sunstar_client::blocking::Client;
 use sunstar_client::{Access, Options};
 use sunstar_tls::Stream;
-use sunstar_wire::frame::{PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::frame::{PROTOCOL_VERSION, Scanned, scan};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
 /// How long to wait for a response before probing whether the port speaks another protocol.
 pub const PROBE_DELAY: Micros = Micros::from_secs(1);
 
-/// The timeout for probing a port's protocol.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Expands a bare port to a loopback address, so that the short form never exposes a node to the network. Port 0 is
@@ -45,7 +44,7 @@ pub fn parse_target(text: &str) -> Result<String, String> {
     }
 }
 
-/// Says what each address is, if all of them certainly lack the wanted protocol: Redis or native.
+/// Describes what listens at each address, if none of them speaks the wanted protocol (Redis or native).
 pub fn describe_mismatch(
     addresses: &[String],
     wants_redis: bool,
@@ -58,7 +57,7 @@ pub fn describe_mismatch(
 }
 
 fn identify_wrong_port(address: &str, wants_redis: bool, access: &Access) -> Option<&'static str> {
-    match first_bytes(address, access).as_ref() {
+    match probe_with_http(address, access).as_ref() {
         Ok(b"HTTP") => Some("an admin or other HTTP port"),
         Ok([b'-', code @ ..]) if code.iter().all(u8::is_ascii_uppercase) => {
             (!wants_redis).then_some("a Redis port")
@@ -70,13 +69,15 @@ fn identify_wrong_port(address: &str, wants_redis: bool, access: &Access) -> Opt
         {
             None
         }
-        _ if is_peer(address, access).unwrap_or(false) => Some("a peer port, for other nodes"),
-        _ => (wants_redis && is_native(address, access)).then_some("a port for native clients"),
+        _ if is_peer_port(address, access).unwrap_or(false) => Some("a peer port, for other nodes"),
+        _ => {
+            (wants_redis && is_native_port(address, access)).then_some("a port for native clients")
+        }
     }
 }
 
 /// Returns the start of the response to an HTTP request, which Redis sees as a `GET` with too many arguments.
-fn first_bytes(address: &str, access: &Access) -> io::Result<[u8; 4]> {
+fn probe_with_http(address: &str, access: &Access) -> io::Result<[u8; 4]> {
     let mut stream = connect(address, access, PROBE_TIMEOUT)?;
     stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n")?;
     let mut start = [0; 4];
@@ -85,14 +86,16 @@ fn first_bytes(address: &str, access: &Access) -> io::Result<[u8; 4]> {
 }
 
 /// Detects a peer port, which replies with a rejection to a handshake that has no cluster or node ID.
-fn is_peer(address: &str, access: &Access) -> io::Result<bool> {
+fn is_peer_port(address: &str, access: &Access) -> io::Result<bool> {
     let (mut stream, mut hello) = (connect(address, access, PROBE_TIMEOUT)?, Vec::new());
     PeerHello { protocol: PROTOCOL_VERSION, ..PeerHello::default() }.encode(&mut hello);
     stream.write_all(&hello)?;
     stream.flush()?;
     let (mut received, mut bytes) = (AlignedBuf::new(), [0; 1_024]);
     loop {
-        if let Scan::Frame(frame) = scan(&received, HANDSHAKE_BODY_MAX).map_err(io::Error::other)? {
+        if let Scanned::Frame(frame) =
+            scan(&received, HANDSHAKE_BODY_MAX).map_err(io::Error::other)?
+        {
             return Ok(PeerHelloReply::parse(&frame).is_ok());
         }
         match stream.read(&mut bytes)? {
@@ -102,7 +105,7 @@ fn is_peer(address: &str, access: &Access) -> io::Result<bool> {
     }
 }
 
-fn is_native(address: &str, access: &Access) -> bool {
+fn is_native_port(address: &str, access: &Access) -> bool {
     let options = Options::default().with_operation_timeout(PROBE_TIMEOUT);
     Client::connect_with(&[address], options, access).is_ok()
 }
@@ -123,7 +126,7 @@ pub fn connect(address: &str, access: &Access, timeout: Duration) -> io::Result<
     })
 }
 
-/// Says why each address cannot be connected to, if none of them can.
+/// Returns each address's connection error, or `None` if any address accepts a connection.
 pub fn describe_closed_ports(addresses: &[String]) -> Option<String> {
     let describe = |address: &String| {
         Some(format!("{address}: {}", connect_plain(address, PROBE_TIMEOUT).err()?))

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Reads whole seconds, rounded up. A bare number is seconds, and `never` or `off` is 0.
 ///
 /// # Errors
-/// A text that says what was expected. The unit `M` is refused: some mean months by it, and some minutes.
+/// If `text` is not a valid duration. The unit `M` is rejected, because it could mean months or minutes.
 pub fn parse(text: &str) -> Result<u32, String> {
     if has_unit(text, "M") {
         return Err("M may be months or minutes: write 6months or 6min".to_owned());
@@ -69,8 +69,8 @@ const DURATION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 /// Reads `10s`, `500ms`, `2m`, or a bare number of seconds, capped at a century.
 ///
 /// # Errors
-/// A text that says what was expected.
-pub fn duration(text: &str) -> Result<Duration, String> {
+/// If `text` is malformed. The message describes the expected format.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let scale = match unit {
@@ -107,13 +107,13 @@ mod tests {
 
     #[test]
     fn spans_of_time_are_read() {
-        assert_eq!(duration("10s"), Ok(Duration::from_secs(10)));
-        assert_eq!(duration("1.5"), Ok(Duration::from_millis(1_500)));
-        assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
-        assert_eq!(duration("2m"), Ok(Duration::from_mins(2)));
-        assert_eq!(duration("9999999999999999999"), Ok(DURATION_MAX));
+        assert_eq!(parse_duration("10s"), Ok(Duration::from_secs(10)));
+        assert_eq!(parse_duration("1.5"), Ok(Duration::from_millis(1_500)));
+        assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
+        assert_eq!(parse_duration("2m"), Ok(Duration::from_mins(2)));
+        assert_eq!(parse_duration("9999999999999999999"), Ok(DURATION_MAX));
         for bad in ["", "s", "10x", "-1s", "1..5s"] {
-            assert!(duration(bad).is_err(), "{bad}");
+            assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }
 }

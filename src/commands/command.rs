@@ -45,13 +45,13 @@ pub struct Command {
     pub event: Event,
     /// How `redis.call` handles the command.
     pub in_scripts: ScriptMode,
-    /// For an internal call: the command whose permissions it requires, if that has another name.
+    /// For an internal command: the client command whose ACL permissions apply, if their names differ.
     pub stands_for: Option<Id>,
     /// The cluster version that introduced the command. Log entries of earlier versions treat it as unknown.
     pub version: ClusterVersion,
     /// The subcommands of a container such as `CLIENT`; otherwise empty.
     pub(crate) subcommands: &'static [Id],
-    /// The container of a subcommand; otherwise its own id.
+    /// The ID of the parent command if this is a subcommand; otherwise the command's own ID.
     pub(crate) container: Id,
 }
 
@@ -78,7 +78,7 @@ pub enum ScriptMode {
     /// The command is rejected, because it depends on a connection or node, which replicas do not share.
     NotAllowed,
     /// The command is rejected as unknown.
-    Unknown,
+    UnknownCommand,
 }
 
 /// A hint for cluster clients: which nodes to send a command to, and how to combine their replies.
@@ -88,7 +88,7 @@ pub enum ScriptMode {
 pub struct CommandTip(pub &'static str);
 
 impl Command {
-    /// Returns the default row of a command family. Each row overrides the fields up to `summary`, and `container`.
+    /// Returns the defaults for a family's commands. Each command overrides the fields up to `summary`, and `container`.
     pub(crate) const fn defaults(group: &'static str, topics: Categories) -> Self {
         Self {
             id: Id::PING,
@@ -116,18 +116,18 @@ impl Command {
         }
     }
 
-    /// Returns the default row for commands that operate on keys, and so may run in scripts.
+    /// Returns the default table entry for commands that operate on keys, and so may run in scripts.
     pub(crate) const fn keyed_defaults(group: &'static str, topics: Categories) -> Self {
         Self { in_scripts: ScriptMode::Runs, ..Self::defaults(group, topics) }
     }
 
-    /// Returns the default row for commands on collections, which cluster version 3 introduced.
+    /// Returns the default table entry for commands on collections, which cluster version 3 introduced.
     pub(crate) const fn collection_defaults(group: &'static str, topics: Categories) -> Self {
         let version = ClusterVersion::THIRD;
         Self { flags: Flags::ELEMENTS, version, ..Self::keyed_defaults(group, topics) }
     }
 
-    /// Validates a row at compile time, and adds its derived flags.
+    /// Validates a command table entry at compile time, and adds its derived flags.
     pub(crate) const fn with_derived_flags(mut self) -> Self {
         let is_dangerous = matches!(self.risk, Risk::Dangerous);
         assert!(is_dangerous || !self.has(Flags::ADMIN), "administration is dangerous");
@@ -169,7 +169,7 @@ impl Command {
     /// Returns whether the command's arity permits `count` arguments.
     #[inline]
     pub const fn arity_ok(&self, count: usize) -> bool {
-        accepts(self.arity, count)
+        matches_arity(self.arity, count)
     }
 
     /// Returns whether the command is `EVAL`, `FCALL` or one of their variants.
@@ -265,7 +265,7 @@ impl fmt::Debug for Command {
 
 /// Whether `count` arguments satisfy `arity`.
 #[inline]
-pub const fn accepts(arity: i32, count: usize) -> bool {
+pub const fn matches_arity(arity: i32, count: usize) -> bool {
     let least = arity.unsigned_abs() as usize;
     if arity < 0 { count >= least } else { count == least }
 }

@@ -5,7 +5,7 @@
 /// An event's class, as a letter of `notify-keyspace-events`, and its name.
 pub type EventLabel = (u8, &'static str);
 
-/// How the keys that a command has changed become events.
+/// The rule that determines which keyspace notifications a command emits for the keys that it changed.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
     /// No event: the command only reads, or only runs other commands.
@@ -13,7 +13,7 @@ pub enum Event {
     /// Emits the event for each changed key, followed by `del` if the key was removed.
     Edit(EventLabel),
     /// Like `Edit`, but also emitted if the first key exists and is unchanged.
-    Always(EventLabel),
+    EditOrNoop(EventLabel),
     /// Emits the event, or `del` instead if the key was removed.
     Store(EventLabel),
     /// Like `Store`, but emitted once for each occurrence of a key in the arguments.
@@ -26,9 +26,9 @@ pub enum Event {
     Pair(EventLabel, EventLabel),
     /// Emits the first event like `Edit`, and also the second if the stream did not grow, meaning that it was trimmed.
     Append(EventLabel, EventLabel),
-    /// Like `Edit`, with one event for the first change and one for the second.
+    /// Like `Edit`, but emits the first event for the command's first key change, and the second event for its second.
     Transfer(EventLabel, EventLabel),
-    /// An event for the old key and one for the new key.
+    /// Emits the first event for a renamed key's old name, and the second for its new name.
     Rename(EventLabel, EventLabel),
     /// Emits the events that the handler selects, which depend on the time; then `del` if the key was removed.
     ByHandler,

@@ -16,7 +16,7 @@ bitflags::bitflags! {
         const PUBSUB = 1 << 4;
         /// Redis forbids the command in scripts. Sunstar decides that by [`ScriptMode`](crate::ScriptMode) instead.
         const NOSCRIPT = 1 << 5;
-        /// May wait for an element.
+        /// The command may block until an element is available.
         const BLOCKING = 1 << 6;
         /// The command is also served while the node is shutting down.
         const LOADING = 1 << 7;
@@ -30,7 +30,7 @@ bitflags::bitflags! {
         const FAST = 1 << 11;
         /// The command needs neither authentication nor permissions.
         const NO_AUTH = 1 << 12;
-        /// May name no key at all.
+        /// The command may be called without any key.
         const NO_MANDATORY_KEYS = 1 << 13;
         /// Redis' `allow_busy` flag. It is only listed by `COMMAND`, and has no effect.
         const ALLOW_BUSY = 1 << 14;
@@ -48,7 +48,7 @@ bitflags::bitflags! {
         const UNAUDITED = 1 << 19;
         /// The command handles each key independently, so all groups can be sent their keys at once.
         const PER_KEY = 1 << 20;
-        /// An argument with `*` is a pattern for further keys.
+        /// Arguments that contain `*` are patterns that name additional keys.
         const KEY_PATTERNS = 1 << 21;
         /// Works on all keys of a database, and names none.
         const KEYSPACE = 1 << 22;
@@ -57,13 +57,12 @@ bitflags::bitflags! {
         /// A read that is never put in the log: it takes quadratic time, or older cluster versions handle its edge
         /// cases differently.
         const UNLOGGED = 1 << 24;
-        /// A blocking pop that has nothing but keys and a timeout, which a gateway can check by itself.
+        /// A blocking pop whose only arguments are keys and a timeout, so that a gateway can validate them itself.
         const PLAIN_POP = 1 << 25;
     }
 }
 
 impl Flags {
-    /// The flags that `COMMAND` lists.
     pub(crate) const LISTED_BY_COMMAND: Self = Self::from_bits_retain(Self::ELEMENTS.bits() - 1);
 
     /// Returns the names that `COMMAND` lists.

@@ -10,9 +10,9 @@ use crate::families::FAMILIES;
 use crate::{Command, Id};
 
 /// A hash table with linear probing, and extra buckets at the end instead of wrapping around.
-type Table = [Option<&'static Command>; BUCKETS + 16];
+type Table = [Option<&'static Command>; BUCKET_COUNT + 16];
 
-const BUCKETS: usize = 1_024;
+const BUCKET_COUNT: usize = 1_024;
 
 static CLIENT_COMMANDS: Table = build_table(false);
 static GROUP_COMMANDS: Table = build_table(true);
@@ -48,7 +48,7 @@ impl Command {
 
     /// Looks up a command that groups execute by its name, which must be in upper case.
     #[inline]
-    pub fn by_call(name: &[u8]) -> Option<&'static Self> {
+    pub fn by_name(name: &[u8]) -> Option<&'static Self> {
         let is_it = |own: &[u8]| {
             own.len() == name.len()
                 && own.iter().zip(name).all(|(a, b)| a.to_ascii_uppercase() == *b)
@@ -59,7 +59,7 @@ impl Command {
     /// Looks up the command or subcommand that a group executes for `args`.
     #[inline]
     pub fn from_call(args: &[&[u8]]) -> Option<&'static Self> {
-        Some(Self::by_call(args.first()?)?.resolve_subcommand(args.get(1).copied()))
+        Some(Self::by_name(args.first()?)?.resolve_subcommand(args.get(1).copied()))
     }
 
     /// Returns whether the command is called `name`, ignoring case.
@@ -96,7 +96,7 @@ const fn bucket_of(name: &[u8]) -> usize {
         hash = hash.wrapping_mul(37).wrapping_add((name[at] | 0x20) as usize);
         at += 1;
     }
-    hash % BUCKETS
+    hash % BUCKET_COUNT
 }
 
 const fn build_table(is_of_groups: bool) -> Table {

@@ -75,7 +75,7 @@ impl Access {
 }
 
 /// Options that are followed by arbitrary text, which must not be mistaken for an option.
-const TEXT_OPTIONS: [&str; 4] = ["BY", "GET", "STORE", "STOREDIST"];
+const OPTIONS_WITH_TEXT: [&str; 4] = ["BY", "GET", "STORE", "STOREDIST"];
 
 impl KeySpec {
     /// Creates a specification for the keys at positions `first` to `last`.
@@ -91,7 +91,7 @@ impl KeySpec {
         argument: impl Fn(usize) -> &'a [u8],
     ) -> StepBy<Range<usize>> {
         match self.search {
-            Search::Range => self.bounds(count).step_by(self.step.unsigned_abs() as usize),
+            Search::Range => self.position_range(count).step_by(self.step.unsigned_abs() as usize),
             Search::Counted => {
                 let step = self.step.unsigned_abs() as usize;
                 self.find_movable(count, &argument).unwrap_or_default().step_by(step)
@@ -111,7 +111,7 @@ impl KeySpec {
 
     /// The positions from `first` to `last` in a command of `count` arguments.
     #[inline]
-    pub(crate) fn bounds(self, count: usize) -> Range<usize> {
+    pub(crate) fn position_range(self, count: usize) -> Range<usize> {
         let size = |number: i32| number.unsigned_abs() as usize;
         let last = size(self.last);
         let end =
@@ -126,7 +126,7 @@ impl KeySpec {
     ) -> Option<Range<usize>> {
         let keyword = match self.search {
             Search::Counted => {
-                let at = self.bounds(count).next()?;
+                let at = self.position_range(count).next()?;
                 let keys = usize::try_from(decimal::read(argument(at))?).ok()?;
                 let words = keys.checked_mul(self.step.unsigned_abs() as usize)?;
                 return (words < count - at).then(|| at + 1..at + 1 + words);
@@ -149,16 +149,18 @@ impl KeySpec {
         Some(at..at + 1)
     }
 
-    /// Iterates over the [`TEXT_OPTIONS`] from `first` on, each with the position of its value.
+    /// Iterates over the [`OPTIONS_WITH_TEXT`] from `first` on, each with the position of its value.
     fn options<'a>(
         self,
         count: usize,
         argument: impl Fn(usize) -> &'a [u8],
     ) -> impl Iterator<Item = (&'static str, usize)> {
-        let mut positions = self.bounds(count).start..count;
+        let mut positions = self.position_range(count).start..count;
         std::iter::from_fn(move || {
             let option = |at| {
-                TEXT_OPTIONS.into_iter().find(|it| argument(at).eq_ignore_ascii_case(it.as_bytes()))
+                OPTIONS_WITH_TEXT
+                    .into_iter()
+                    .find(|it| argument(at).eq_ignore_ascii_case(it.as_bytes()))
             };
             positions.find_map(option).zip(positions.next())
         })

@@ -34,7 +34,7 @@ pub struct KeyAccess {
 pub enum Denial<'a> {
     /// The user may not run the command at all.
     Command,
-    /// A required permission is missing. The number counts the requirements met before it.
+    /// A key or channel permission is missing. Holds the number of permissions checked successfully before it.
     Unmet(usize, Need<'a>),
     /// Matching the user's patterns against this requirement exceeded the work budget.
     Undecided(Need<'a>),

@@ -6,7 +6,7 @@ use sunstar_base::call::{arguments_of, call_of, push_argument};
 /// The script call flag that lets the script use the reserve when memory is full.
 pub const ALLOW_OOM: &[u8] = b"allow-oom";
 /// The script call flag that requests the script's commands for `MONITOR`.
-pub const MONITORED: &[u8] = b"monitored";
+pub const MONITOR_FLAG: &[u8] = b"monitored";
 /// The prefix of the script call flag that holds the client's ID.
 pub const CLIENT_ID_PREFIX: &[u8] = b"client=";
 

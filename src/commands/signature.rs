@@ -7,7 +7,7 @@ use std::ops::Range;
 use bitflags::Flags as _;
 
 pub use crate::Search;
-pub use crate::command::accepts;
+pub use crate::command::matches_arity;
 use crate::families::FAMILIES;
 use crate::{Access, Command, Flags, Id};
 
@@ -37,7 +37,7 @@ pub struct Keys {
     pub step: i32,
 }
 
-/// The key searches encoded by the `step` values -1, -2 and so on.
+/// The methods of locating keys that the negative values of `Keys::step` stand for: -1, -2 and so on.
 const SEARCHES: [Search; 6] = [
     Search::Counted,
     Search::Keyword("STORE"),
@@ -58,11 +58,11 @@ impl Signature {
     /// If there is no such command.
     pub const fn of(name: &str) -> Self {
         let mut at = 0;
-        while !(has_signature(row_at(at)) && row_at(at).name.eq_ignore_ascii_case(name)) {
+        while !(has_signature(command_at(at)) && command_at(at).name.eq_ignore_ascii_case(name)) {
             at += 1;
             assert!(at < Id::COUNT, "the command has a signature");
         }
-        let Command { name, arity, keys, .. } = *row_at(at);
+        let Command { name, arity, keys, .. } = *command_at(at);
         Self { name, arity, flags: LABELS[at].0.as_str(), keys: KEYS[at].split_at(keys.len()).0 }
     }
 }
@@ -104,7 +104,7 @@ impl Keys {
 
     /// Returns the positions of these keys in a command of `count` arguments. Only for a [`Search::Range`].
     pub fn positions(self, count: usize) -> impl Iterator<Item = usize> + Clone {
-        self.to_key_spec().bounds(count).step_by(self.step.unsigned_abs() as usize)
+        self.to_key_spec().position_range(count).step_by(self.step.unsigned_abs() as usize)
     }
 
     /// Returns the key positions among `count` arguments; none if the command's `numkeys` is invalid.
@@ -149,8 +149,7 @@ const fn has_signature(row: &Command) -> bool {
     row.id.is_keyed() || matches!(row.id, Id::ONCE)
 }
 
-/// Returns the row whose id has this index.
-const fn row_at(mut index: usize) -> &'static Command {
+const fn command_at(mut index: usize) -> &'static Command {
     let mut family = 0;
     while index >= FAMILIES[family].len() {
         (index, family) = (index - FAMILIES[family].len(), family + 1);
@@ -158,7 +157,6 @@ const fn row_at(mut index: usize) -> &'static Command {
     &FAMILIES[family][index]
 }
 
-/// The maximum number of key specifications per command.
 const KEY_SPECS_MAX: usize = 3;
 
 /// A fixed-size buffer of space-separated flag names, built at compile time.
@@ -202,7 +200,7 @@ const LABELS: &[(FlagText, [FlagText; KEY_SPECS_MAX])] = &{
     let (mut texts, mut at) =
         ([(FlagText([0; _], 0), [FlagText([0; _], 0); KEY_SPECS_MAX]); Id::COUNT], 0);
     while at < Id::COUNT {
-        let (row, mut run) = (row_at(at), 0);
+        let (row, mut run) = (command_at(at), 0);
         if has_signature(row) {
             let flags = row.flags.intersection(Flags::LISTED_BY_COMMAND);
             texts[at].0 = text!(Flags, flags);
@@ -219,7 +217,7 @@ const LABELS: &[(FlagText, [FlagText; KEY_SPECS_MAX])] = &{
 const KEYS: &[[Keys; KEY_SPECS_MAX]] = &{
     let (mut all, mut at) = ([[Keys::one(""); KEY_SPECS_MAX]; Id::COUNT], 0);
     while at < Id::COUNT {
-        let (row, mut run) = (row_at(at), 0);
+        let (row, mut run) = (command_at(at), 0);
         while run < row.keys.len() {
             let crate::KeySpec { first, last, step, search, .. } = row.keys[run];
             let step = match search {

@@ -37,10 +37,10 @@ fn clients_name_commands_in_any_case_and_calls_in_upper_case() {
         let words: Vec<_> = upper.split('|').map(str::as_bytes).collect();
         let is_executed = id(Command::from_call(&words)) == Some(row.id);
         assert_eq!(is_executed, is_call || row.id.is_keyed(), "{row:?}");
-        assert!(Command::by_call(row.name.as_bytes()).is_none(), "{row:?}");
+        assert!(Command::by_name(row.name.as_bytes()).is_none(), "{row:?}");
     }
     for name in [&b""[..], b"GETX", b"CLIENT|ID", b"SORT\x7fRO", &[b'A'; 99]] {
-        assert!(Command::named(name).or(Command::by_call(name)).is_none(), "{name:?}");
+        assert!(Command::named(name).or(Command::by_name(name)).is_none(), "{name:?}");
     }
     assert!(Command::all().is_sorted_by(|one, other| one.name < other.name));
 }
@@ -125,8 +125,8 @@ fn signatures_match_the_command_table() {
     assert_eq!(SET.keys, [signature::Keys::one("RW access update variable_flags")]);
     assert_eq!(SET.keys[0].access_in(&[b"set", b"k", b"v"]), "OW update");
     assert!(Signature::of("MSETEX").keys[0].find(8, |_| b"2").eq([2, 4]));
-    assert!(signature::accepts(2, 2) && !signature::accepts(2, 3));
-    assert!(signature::accepts(-2, 3) && !signature::accepts(-2, 1));
+    assert!(signature::matches_arity(2, 2) && !signature::matches_arity(2, 3));
+    assert!(signature::matches_arity(-2, 3) && !signature::matches_arity(-2, 1));
     for row in all_commands().filter(|row| row.id.is_keyed()) {
         let Signature { flags, keys, .. } = Signature::of(row.name);
         assert_eq!(flags, row.flags.names().collect::<Vec<_>>().join(" "));
@@ -139,7 +139,7 @@ fn signatures_match_the_command_table() {
 #[test]
 fn released_cluster_versions_gain_no_command() {
     let executed = || {
-        all_commands().filter(|row| Command::by_call(row.name.to_uppercase().as_bytes()).is_some())
+        all_commands().filter(|row| Command::by_name(row.name.to_uppercase().as_bytes()).is_some())
     };
     let counts = [1, 2, 3].map(|version| executed().filter(|row| row.version.0 == version).count());
     assert_eq!(counts, [70, 2, 125], "give the new row the open cluster version");

@@ -39,7 +39,7 @@ pub struct Sample {
 }
 
 /// Iterates over the client commands that groups execute, including those that they execute only in scripts.
-pub fn commands() -> impl Iterator<Item = &'static Command> + Clone {
+pub fn group_commands() -> impl Iterator<Item = &'static Command> + Clone {
     Command::all_with_subcommands().filter(|row| {
         let runs = matches!(row.container().in_scripts, ScriptMode::Runs | ScriptMode::RunsAs(_));
         row.id.is_keyed() && !row.keys.is_empty()
@@ -50,7 +50,7 @@ pub fn commands() -> impl Iterator<Item = &'static Command> + Clone {
 impl Sample {
     /// Generates random arguments for `command`. Occasionally a key is used twice.
     pub fn random(command: &'static Command, keys: &[String; KEYS_MAX], random: &mut Rng) -> Self {
-        let repeats = Repeats { count: random.usize(1..KEYS_MAX), are_identical: false };
+        let repeats = Repetition { count: random.usize(1..KEYS_MAX), are_identical: false };
         let mut words = random_args(command, &keys[0], repeats, random);
         let mut key_count = 0;
         for run in command.keys {
@@ -72,7 +72,7 @@ impl Sample {
         random: &mut Rng,
     ) -> Self {
         let mut words =
-            random_args(command, &keys[0], Repeats { count, are_identical: true }, random);
+            random_args(command, &keys[0], Repetition { count, are_identical: true }, random);
         let mut key_count = 0;
         for run in command.keys {
             let first = key_count.min(KEYS_MAX - 2);
@@ -92,7 +92,7 @@ impl Sample {
 
 /// How to expand the repeatable parts (`...`) of a command's synopsis.
 #[derive(Clone, Copy)]
-struct Repeats {
+struct Repetition {
     count: usize,
     /// Whether every repetition has the same options and values as the first.
     are_identical: bool,
@@ -102,7 +102,7 @@ struct Repeats {
 fn random_args(
     command: &Command,
     first_key: &str,
-    repeats: Repeats,
+    repeats: Repetition,
     random: &mut Rng,
 ) -> Vec<String> {
     let spaced = ["[", "]", "<", ">"]
@@ -127,7 +127,12 @@ fn random_args(
 
 /// Picks a random expansion of a synopsis or of a bracketed part. All repeatable parts get the same count, so that keys
 /// agree with their count, weights and IDs.
-fn expand<'a>(synopsis: &[&'a str], repeats: Repeats, random: &mut Rng, names: &mut Vec<&'a str>) {
+fn expand<'a>(
+    synopsis: &[&'a str],
+    repeats: Repetition,
+    random: &mut Rng,
+    names: &mut Vec<&'a str>,
+) {
     let items = split_items(synopsis);
     let choices: Vec<_> = items.split(|item| *item == ["|"]).collect();
     let mut rest = choices[random.usize(..choices.len())];

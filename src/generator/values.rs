@@ -10,7 +10,7 @@ pub(super) const FIRST_KEY: &str = "<key>";
 pub(super) const LONG_NUMBER: &str =
     "1.000000000000000000000000000000000000000000000000000000000000000000000000000000";
 
-/// A field or member that every large content has. In a hash its value is large.
+/// The name of a field or member present in every large generated collection. In a hash, its value is large.
 pub(super) const LARGE_NAME: &str = "1";
 
 /// `DUMP` payloads of a string and of a set, chosen so that their checksums are valid UTF-8.

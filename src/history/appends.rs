@@ -35,8 +35,7 @@ struct AppendList<'a> {
     records: Vec<&'a Record>,
     /// Each read that was answered, with the bytes it saw.
     reads: Vec<Read<'a>>,
-    /// The byte that ends every appended token.
-    terminator: u8,
+    delimiter: u8,
 }
 
 #[derive(Clone, Copy)]
@@ -47,7 +46,7 @@ struct Read<'a> {
 
 /// An append with the list offset at which its token ends.
 #[derive(Clone, Copy)]
-struct Located<'a> {
+struct AppendAt<'a> {
     record: &'a Record,
     end: usize,
 }
@@ -56,7 +55,7 @@ impl<'a> AppendList<'a> {
     /// Builds the list from one key's records. Returns `None` if the key is not an append list.
     fn from_records(records: &[&'a Record]) -> Option<Self> {
         let mut list =
-            Self { appends: Map::default(), records: Vec::new(), reads: Vec::new(), terminator: 0 };
+            Self { appends: Map::default(), records: Vec::new(), reads: Vec::new(), delimiter: 0 };
         for &record in records {
             match &record.operation {
                 Operation::Get => list.add_read(record),
@@ -75,13 +74,13 @@ impl<'a> AppendList<'a> {
 
     fn add_append(&mut self, record: &'a Record, token: &'a [u8]) -> Option<()> {
         let (&terminator, body) = token.split_last()?;
-        let is_token = (self.records.is_empty() || self.terminator == terminator)
+        let is_token = (self.records.is_empty() || self.delimiter == terminator)
             && !body.contains(&terminator);
         let is_known = record.answer().is_none_or(|answer| answer.status == Status::Done);
         if !is_token || !is_known || self.appends.insert(token, record).is_some() {
             return None;
         }
-        self.terminator = terminator;
+        self.delimiter = terminator;
         self.records.push(record);
         Some(())
     }
@@ -112,11 +111,11 @@ impl<'a> AppendList<'a> {
     }
 
     /// Splits the longest value read into tokens, and returns their appends in that order.
-    fn parse(&self, longest: &[u8], finding: &mut Finding) -> Vec<Located<'a>> {
+    fn parse(&self, longest: &[u8], finding: &mut Finding) -> Vec<AppendAt<'a>> {
         let mut placed = Vec::new();
         let mut ends: Map<&[u8], usize> = Map::default();
         let mut end = 0;
-        for token in longest.split_inclusive(|&byte| byte == self.terminator) {
+        for token in longest.split_inclusive(|&byte| byte == self.delimiter) {
             end += token.len();
             let Some(&record) = self.appends.get(token) else {
                 let text = format!("nobody appended {} to the list read:", quote(token));
@@ -137,20 +136,20 @@ impl<'a> AppendList<'a> {
                 }
                 Outcome::Applied(_) | Outcome::Unknown { .. } => {}
             }
-            placed.push(Located { record, end });
+            placed.push(AppendAt { record, end });
         }
         placed
     }
 
     /// Adds the acknowledged appends that end beyond the longest value read, and reports missing earlier ones as lost.
-    fn add_unread(&self, longest: usize, placed: &mut Vec<Located<'a>>, finding: &mut Finding) {
+    fn add_unread(&self, longest: usize, placed: &mut Vec<AppendAt<'a>>, finding: &mut Finding) {
         let shown: Set<&Operation> = placed.iter().map(|placed| &placed.record.operation).collect();
         let mut unseen = Vec::new();
         for &record in &self.records {
             let Some(answer) = record.answer() else { continue };
             let end = usize::try_from(answer.number).unwrap_or(0);
             if end > longest {
-                unseen.push(Located { record, end });
+                unseen.push(AppendAt { record, end });
             } else if !shown.contains(&record.operation) {
                 let read = self.reads.last().map(|read| read.record);
                 finding
@@ -168,11 +167,11 @@ impl<'a> AppendList<'a> {
     }
 
     /// Checks that each read saw all appends acknowledged before it started, and none that started after it ended.
-    fn check_reads(&mut self, mut placed: Vec<Located<'a>>, finding: &mut Finding) {
+    fn check_reads(&mut self, mut placed: Vec<AppendAt<'a>>, finding: &mut Finding) {
         placed.cold_sort_by_key(|placed| placed.record.completed);
         self.reads.cold_sort_by_key(|read| read.record.invoked);
         let mut over = placed.iter().filter(|placed| placed.record.answer().is_some()).peekable();
-        let mut furthest: Option<&Located<'_>> = None;
+        let mut furthest: Option<&AppendAt<'_>> = None;
         for read in &self.reads {
             while let Some(next) = over.next_if(|next| next.record.precedes(read.record)) {
                 furthest = furthest.filter(|furthest| furthest.end > next.end).or(Some(next));
@@ -201,7 +200,7 @@ impl<'a> AppendList<'a> {
 }
 
 /// Checks that an append which completed before another started precedes it in the list.
-fn check_real_time_order(placed: &[Located<'_>], finding: &mut Finding) {
+fn check_real_time_order(placed: &[AppendAt<'_>], finding: &mut Finding) {
     let mut latest: Option<&Record> = None;
     for placed in placed {
         if let Some(latest) = latest

@@ -24,11 +24,10 @@ pub fn check_counters(keys: &RecordsByKey<'_>) -> Finding {
 
 struct Counter<'a> {
     /// The acknowledged increments, by completion time.
-    acknowledged: PrefixSums,
+    acked_increments: PrefixSums,
     /// All increments that may have run, including the acknowledged ones, by start time.
     maybe_applied: PrefixSums,
-    /// The counter values returned to clients.
-    observed: Vec<ObservedSum<'a>>,
+    observed_sums: Vec<ObservedSum<'a>>,
     /// Whether all increments are positive.
     is_growing: bool,
 }
@@ -44,7 +43,7 @@ struct ObservedSum<'a> {
 impl<'a> Counter<'a> {
     /// Builds the counter from one key's records. Returns `None` if the key is not a counter.
     fn from_records(records: &[&'a Record]) -> Option<Self> {
-        let (mut acknowledged, mut maybe_applied, mut observed) =
+        let (mut acked_increments, mut maybe_applied, mut observed_sums) =
             (Vec::new(), Vec::new(), Vec::new());
         let mut is_growing = true;
         for &record in records {
@@ -53,15 +52,15 @@ impl<'a> Counter<'a> {
                 (Operation::Get, Some(answer)) => {
                     let text = answer.value.as_deref().unwrap_or(b"0");
                     let sum = std::str::from_utf8(text).ok()?.parse::<i64>().ok()?;
-                    observed.push(ObservedSum { record, sum: sum.into(), own_delta: 0 });
+                    observed_sums.push(ObservedSum { record, sum: sum.into(), own_delta: 0 });
                 }
                 (Operation::Increment { delta }, answer) => {
                     is_growing &= *delta > 0;
                     match answer {
                         Some(answer) if answer.status == Status::Done => {
                             let (sum, own_delta) = (answer.number.into(), (*delta).into());
-                            observed.push(ObservedSum { record, sum, own_delta });
-                            acknowledged.push((record.completed, own_delta));
+                            observed_sums.push(ObservedSum { record, sum, own_delta });
+                            acked_increments.push((record.completed, own_delta));
                             maybe_applied.push((record.invoked, own_delta));
                         }
                         Some(_) => return None,
@@ -74,15 +73,15 @@ impl<'a> Counter<'a> {
                 _ => return None,
             }
         }
-        let (acknowledged, maybe_applied) =
-            (PrefixSums::new(acknowledged), PrefixSums::new(maybe_applied));
-        Some(Self { acknowledged, maybe_applied, observed, is_growing })
+        let (acked_increments, maybe_applied) =
+            (PrefixSums::new(acked_increments), PrefixSums::new(maybe_applied));
+        Some(Self { acked_increments, maybe_applied, observed_sums, is_growing })
     }
 
     fn check(mut self, finding: &mut Finding) {
-        finding.checked += self.observed.len() as u64;
-        for told in &self.observed {
-            let certain = self.acknowledged.sum_before(told.record.invoked);
+        finding.checked += self.observed_sums.len() as u64;
+        for told in &self.observed_sums {
+            let certain = self.acked_increments.sum_before(told.record.invoked);
             let possible = self.maybe_applied.sum_through(told.record.completed);
             let fixed = certain.positive + certain.negative + told.own_delta;
             let least = fixed + possible.negative - certain.negative - told.own_delta.min(0);
@@ -93,9 +92,9 @@ impl<'a> Counter<'a> {
             }
         }
         if self.is_growing {
-            self.observed.retain(|told| told.own_delta > 0);
-            self.observed.cold_sort_by_key(|told| told.sum);
-            for pair in self.observed.windows(2) {
+            self.observed_sums.retain(|told| told.own_delta > 0);
+            self.observed_sums.cold_sort_by_key(|told| told.sum);
+            for pair in self.observed_sums.windows(2) {
                 if pair[0].sum == pair[1].sum {
                     let text = "two increments were told one sum:";
                     finding.add_contradiction(text, [pair[0].record, pair[1].record]);
@@ -110,9 +109,7 @@ struct PrefixSums(Vec<(Time, Sum)>);
 
 #[derive(Clone, Copy, Default)]
 struct Sum {
-    /// The sum of the positive increments.
     positive: i128,
-    /// The sum of the negative increments.
     negative: i128,
 }
 

@@ -8,8 +8,7 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
 
 use super::record::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 
-/// The version of the format.
-const VERSION: u64 = 2;
+const FORMAT_VERSION: u64 = 2;
 
 /// Writes a history.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ pub enum HistoryError {
     ClockMismatch(String, String),
 }
 
-/// A history that was read.
+/// A history parsed from a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// The ID of the clock that all timestamps refer to.
@@ -57,7 +56,7 @@ impl<W: Write> Writer<W> {
     /// If writing fails.
     pub fn new(mut out: W, clock: &str) -> std::io::Result<Self> {
         let clock = serde_json::Value::from(clock);
-        writeln!(out, "{{\"sunstar_history\":{VERSION},\"clock\":{clock}}}")?;
+        writeln!(out, "{{\"sunstar_history\":{FORMAT_VERSION},\"clock\":{clock}}}")?;
         Ok(Self { out, line: Vec::new() })
     }
 
@@ -185,7 +184,7 @@ impl History {
     ///
     /// # Errors
     /// If their clocks differ.
-    pub fn join(&mut self, other: Self) -> Result<(), HistoryError> {
+    pub fn merge(&mut self, other: Self) -> Result<(), HistoryError> {
         if self.clock != other.clock {
             return Err(HistoryError::ClockMismatch(self.clock.clone(), other.clock));
         }
@@ -198,7 +197,6 @@ impl History {
     }
 }
 
-/// The error message for a file without a valid header.
 const BAD_HEADER: &str = "no history of Sunstar's: its first line would be \
                           {\"sunstar_history\":2,\"clock\":\"…\"}";
 
@@ -210,19 +208,18 @@ fn parse_header(text: &[u8]) -> Result<String, String> {
         clock: Option<String>,
     }
     let header: Header = serde_json::from_slice(text).map_err(|_| BAD_HEADER.to_owned())?;
-    if header.sunstar_history != VERSION {
+    if header.sunstar_history != FORMAT_VERSION {
         let version = header.sunstar_history;
         return Err(format!(
-            "a history of version {version}; this program reads version {VERSION}"
+            "a history of version {version}; this program reads version {FORMAT_VERSION}"
         ));
     }
     header.clock.ok_or_else(|| BAD_HEADER.to_owned())
 }
 
-/// The JSON form of one record.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line<'a> {
+struct JsonRecord<'a> {
     client: u64,
     #[serde(default)]
     session: u64,
@@ -244,7 +241,7 @@ struct Line<'a> {
 }
 
 fn parse_record(text: &[u8]) -> Result<Record, String> {
-    let mut line: Line<'_> = serde_json::from_slice(text).map_err(|error| {
+    let mut line: JsonRecord<'_> = serde_json::from_slice(text).map_err(|error| {
         // Strip the JSON parser's line number, which does not refer to the file.
         let text = error.to_string();
         text.split(" at line").next().unwrap_or_default().to_owned()
@@ -267,7 +264,7 @@ fn parse_record(text: &[u8]) -> Result<Record, String> {
     Ok(begun.ended(SessionId(line.session), Sequence(line.sequence), Time(line.to), outcome))
 }
 
-impl Line<'_> {
+impl JsonRecord<'_> {
     fn take_operation(&mut self) -> Result<Operation, String> {
         let mut value = || {
             let value = self.value.take().ok_or_else(|| missing_field("value", self.op))?;
@@ -392,9 +389,9 @@ impl Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Shape, generate};
+    use crate::{Params, generate};
 
-    fn encoded(records: &[Record]) -> Vec<u8> {
+    fn encode_records(records: &[Record]) -> Vec<u8> {
         let mut writer = Writer::new(Vec::new(), "virtual").expect("memory");
         for record in records {
             writer.write(record).expect("memory");
@@ -404,12 +401,12 @@ mod tests {
 
     #[test]
     fn records_round_trip() {
-        let shape = Shape {
+        let shape = Params {
             operations: 2_000,
-            keys: 9,
-            clients: 5,
-            groups: 3,
-            values: 0,
+            key_count: 9,
+            client_count: 5,
+            group_count: 3,
+            distinct_values: 0,
             unknown_per_mille: 100,
             rejected_per_mille: 50,
             seed: 1,
@@ -418,7 +415,7 @@ mod tests {
         for (record, byte) in records.iter_mut().zip((0..=255).cycle()) {
             record.key.push(byte);
         }
-        let history = History::read(encoded(&records).as_slice()).expect("as written");
+        let history = History::read(encode_records(&records).as_slice()).expect("as written");
         assert_eq!(history, History { clock: "virtual".to_owned(), records });
     }
 
@@ -431,7 +428,7 @@ mod tests {
         let text =
             format!("{{\"sunstar_history\":2,\"clock\":\"virtual\"}}\n{}\n", lines.join("\n"));
         let history = History::read(text.as_bytes()).expect("as documented");
-        assert_eq!(String::from_utf8(encoded(&history.records)).expect("ASCII"), text);
+        assert_eq!(String::from_utf8(encode_records(&history.records)).expect("ASCII"), text);
     }
 
     #[track_caller]
@@ -506,9 +503,9 @@ mod tests {
         let one =
             |clock: &str| History { clock: clock.to_owned(), records: vec![record(0), record(1)] };
         let mut joined = one("a");
-        joined.join(one("a")).expect("one clock");
+        joined.merge(one("a")).expect("one clock");
         let clients: Vec<u64> = joined.records.iter().map(|record| record.client).collect();
         assert_eq!(clients, [0, 1, 2, 3]);
-        assert!(matches!(joined.join(one("b")), Err(HistoryError::ClockMismatch(..))));
+        assert!(matches!(joined.merge(one("b")), Err(HistoryError::ClockMismatch(..))));
     }
 }

@@ -12,14 +12,14 @@ pub struct Finding {
     /// The number of answers that were checked.
     pub checked: u64,
     /// The number of answers that the check could not decide.
-    pub unchecked: u64,
+    pub undecided: u64,
     /// The violations found.
     pub contradictions: Vec<Contradiction>,
     /// The keys for which the check ran out of steps.
     pub unfinished_keys: Vec<Vec<u8>>,
 }
 
-/// Records that cannot all be true.
+/// A set of history records that contradict each other.
 #[derive(Clone, Debug)]
 pub struct Contradiction {
     /// A sentence that explains the contradiction.
@@ -39,7 +39,7 @@ impl Finding {
         self.contradictions.is_empty() && self.unfinished_keys.is_empty()
     }
 
-    /// Notes that `records` cannot all be true.
+    /// Records that `records` contradict each other.
     pub(super) fn add_contradiction<'a>(
         &mut self,
         text: impl Into<String>,
@@ -59,7 +59,8 @@ impl fmt::Display for Contradiction {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name: check, checked, unchecked, contradictions, unfinished_keys } = self;
+        let Self { name: check, checked, undecided: unchecked, contradictions, unfinished_keys } =
+            self;
         write!(f, "{check:<8} {checked:>9} answers")?;
         if *unchecked > 0 {
             write!(f, ", {unchecked} not decided")?;
@@ -85,7 +86,6 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The maximum number of contradictions or keys displayed.
 const SHOWN_ITEMS_MAX: usize = 8;
 
 impl fmt::Display for Record {
@@ -165,10 +165,8 @@ pub(super) fn quote(bytes: &[u8]) -> String {
     out
 }
 
-/// The maximum number of bytes displayed per value.
 const BYTES_SHOWN_MAX: usize = 80;
 
-/// Formats a key's value, or its absence, for display.
 pub(super) fn format_value(held: Option<&[u8]>) -> String {
     held.map_or_else(|| "nothing".to_owned(), quote)
 }

@@ -12,17 +12,17 @@ use super::specification::Specification;
 
 /// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct Params {
     /// The number of completed commands.
     pub operations: usize,
     /// The number of keys. Each is a list, a counter, or a register that gets all kinds of commands.
-    pub keys: u64,
+    pub key_count: u64,
     /// The number of clients, each with one command in flight.
-    pub clients: u64,
+    pub client_count: u64,
     /// The number of groups that the keys are spread over.
-    pub groups: u32,
+    pub group_count: u32,
     /// The number of distinct values that puts write. Zero makes every value unique, like the appended tokens.
-    pub values: u32,
+    pub distinct_values: u32,
     /// The share of commands that are never answered, per thousand.
     pub unknown_per_mille: u32,
     /// The share of commands that are rejected, per thousand.
@@ -32,7 +32,7 @@ pub struct Shape {
 }
 
 /// Generates a history, ordered by completion time. Commands still pending at the end come last.
-pub fn generate(shape: &Shape) -> Vec<Record> {
+pub fn generate(shape: &Params) -> Vec<Record> {
     let mut generator = Generator::new(shape);
     while generator.records.len() < shape.operations {
         generator.step();
@@ -40,10 +40,9 @@ pub fn generate(shape: &Shape) -> Vec<Record> {
     generator.finish()
 }
 
-/// The progress of a client's current command.
 enum ClientState {
     Idle,
-    Begun(Command),
+    Invoked(Command),
     Executed(Command, Answer),
 }
 
@@ -55,12 +54,12 @@ struct Command {
 }
 
 struct Generator<'a> {
-    shape: &'a Shape,
+    shape: &'a Params,
     random: fastrand::Rng,
     now: u64,
     store: Specification,
     clients: Vec<ClientState>,
-    /// The last sequence of each client.
+    /// The last sequence number of each client.
     sequences: Vec<u64>,
     /// Each group's last assigned log position, and whether it went to a read.
     last_positions: BTreeMap<GroupId, (Place, bool)>,
@@ -70,14 +69,14 @@ struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    fn new(shape: &'a Shape) -> Self {
+    fn new(shape: &'a Params) -> Self {
         Self {
             shape,
             random: fastrand::Rng::with_seed(shape.seed),
             now: 0,
             store: Specification::default(),
-            clients: (0..shape.clients).map(|_| ClientState::Idle).collect(),
-            sequences: (0..shape.clients).map(|_| 0).collect(),
+            clients: (0..shape.client_count).map(|_| ClientState::Idle).collect(),
+            sequences: (0..shape.client_count).map(|_| 0).collect(),
             last_positions: BTreeMap::new(),
             delayed_commands: Vec::new(),
             records: Vec::new(),
@@ -93,8 +92,8 @@ impl<'a> Generator<'a> {
         }
         let at = self.random.usize(..self.clients.len());
         self.clients[at] = match std::mem::replace(&mut self.clients[at], ClientState::Idle) {
-            ClientState::Idle => ClientState::Begun(self.start_command(at)),
-            ClientState::Begun(command) => self.advance_command(command),
+            ClientState::Idle => ClientState::Invoked(self.start_command(at)),
+            ClientState::Invoked(command) => self.advance_command(command),
             ClientState::Executed(command, answer) => {
                 self.complete_command(command, Outcome::Applied(answer));
                 ClientState::Idle
@@ -106,7 +105,7 @@ impl<'a> Generator<'a> {
         for client in std::mem::take(&mut self.clients) {
             match client {
                 ClientState::Idle => {}
-                ClientState::Begun(command) | ClientState::Executed(command, _) => {
+                ClientState::Invoked(command) | ClientState::Executed(command, _) => {
                     self.records.push(command.invocation.unanswered(Time(self.now)));
                 }
             }
@@ -117,8 +116,8 @@ impl<'a> Generator<'a> {
     fn start_command(&mut self, client: usize) -> Command {
         self.sequences[client] += 1;
         let sequence = self.sequences[client];
-        let key = self.random.u64(..self.shape.keys);
-        let operation = self.operation(key, client, sequence);
+        let key = self.random.u64(..self.shape.key_count);
+        let operation = self.random_operation(key, client, sequence);
         let is_read = operation.is_read();
         let client = client as u64;
         let invocation =
@@ -127,13 +126,13 @@ impl<'a> Generator<'a> {
         Command { invocation, session, sequence: Sequence(if is_read { 0 } else { sequence }) }
     }
 
-    fn operation(&mut self, key: u64, client: usize, sequence: u64) -> Operation {
+    fn random_operation(&mut self, key: u64, client: usize, sequence: u64) -> Operation {
         let token = format!("{client}-{sequence};").into_bytes();
         match (key % 4, self.random.u32(..10)) {
             (_, 0..4) => Operation::Get,
             (0, _) => Operation::Append { value: token },
             (1, _) => Operation::Increment { delta: self.random.i64(1..4) },
-            (_, 4 | 5) => Operation::Put { value: self.value(token) },
+            (_, 4 | 5) => Operation::Put { value: self.value_to_write(token) },
             (_, 6) => Operation::Append { value: token },
             (_, 7) => Operation::Delete,
             (_, 8) => Operation::Increment { delta: self.random.i64(-3..4) },
@@ -143,13 +142,13 @@ impl<'a> Generator<'a> {
                 if self.random.bool() {
                     return Operation::Compare { expected };
                 }
-                Operation::CompareAndSet { expected, value: self.value(token) }
+                Operation::CompareAndSet { expected, value: self.value_to_write(token) }
             }
         }
     }
 
-    fn value(&mut self, token: Vec<u8>) -> Vec<u8> {
-        match self.shape.values {
+    fn value_to_write(&mut self, token: Vec<u8>) -> Vec<u8> {
+        match self.shape.distinct_values {
             0 => token,
             count => self.random.u32(..count).to_string().into_bytes(),
         }
@@ -158,7 +157,7 @@ impl<'a> Generator<'a> {
     /// Decides the fate of a started command: usually executed, sometimes rejected or left unanswered.
     fn advance_command(&mut self, command: Command) -> ClientState {
         let chance = self.random.u32(..1_000);
-        let Shape { unknown_per_mille, rejected_per_mille, .. } = *self.shape;
+        let Params { unknown_per_mille, rejected_per_mille, .. } = *self.shape;
         if chance < unknown_per_mille {
             match self.random.u32(..3) {
                 0 => {}
@@ -179,7 +178,7 @@ impl<'a> Generator<'a> {
 
     fn execute(&mut self, command: &Command) -> Answer {
         let Begun { key, operation, .. } = &command.invocation;
-        let group = GroupId(1 + crc32c::crc32c(key) % self.shape.groups);
+        let group = GroupId(1 + crc32c::crc32c(key) % self.shape.group_count);
         let place = self.next_position(group, operation.is_read());
         let (status, number, value) = self.store.execute(key, operation);
         Answer { status, number, value, place }

@@ -47,7 +47,7 @@ pub use appends::check_appends;
 pub use counters::check_counters;
 pub use file::{History, HistoryError, Writer};
 pub use finding::{Contradiction, Finding};
-pub use generate::{Shape, generate};
+pub use generate::{Params, generate};
 pub use keys::RecordsByKey;
 pub use order::check_order;
 pub use record::{Answer, Begun, Operation, Outcome, Place, Record, Status};

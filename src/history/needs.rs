@@ -13,10 +13,9 @@ use super::specification::Execution;
 /// one before it.
 #[derive(Debug, Default)]
 pub(super) struct DependentWrites<'a> {
-    /// The suffixes that the appends add.
     suffixes: Vec<&'a [u8]>,
     /// The values that the compare-and-sets write.
-    values: Vec<&'a [u8]>,
+    cas_values: Vec<&'a [u8]>,
     has_increment: bool,
 }
 
@@ -26,7 +25,7 @@ impl<'a> DependentWrites<'a> {
         for operation in open {
             match operation {
                 Operation::Append { value } => builders.suffixes.push(value),
-                Operation::CompareAndSet { value, .. } => builders.values.push(value),
+                Operation::CompareAndSet { value, .. } => builders.cas_values.push(value),
                 Operation::Increment { .. } => builders.has_increment = true,
                 Operation::Get
                 | Operation::Put { .. }
@@ -38,10 +37,10 @@ impl<'a> DependentWrites<'a> {
     }
 
     const fn is_empty(&self) -> bool {
-        self.suffixes.is_empty() && self.values.is_empty() && !self.has_increment
+        self.suffixes.is_empty() && self.cas_values.is_empty() && !self.has_increment
     }
 
-    /// Whether `answer` is consistent with the value `held`, either directly or possibly after some of these writes.
+    /// Whether `answer` is consistent with the value `held`, either directly or possibly after writes of unknown outcome.
     pub(super) fn may_explain_answer(
         &self,
         record: &Record,
@@ -56,15 +55,17 @@ impl<'a> DependentWrites<'a> {
         match (&record.operation, answer.status) {
             // Appends, increments and compare-and-sets never delete the key.
             (_, Status::NotFound) => false,
-            (Operation::Get, _) => self.may_produce(answer.value.as_deref(), held, DEPTH_MAX),
+            (Operation::Get, _) => {
+                self.may_produce_value(answer.value.as_deref(), held, APPEND_DEPTH_MAX)
+            }
             (
                 Operation::CompareAndSet { expected, .. } | Operation::Compare { expected },
                 Status::Done,
-            ) => self.may_produce(expected.as_deref(), held, DEPTH_MAX),
+            ) => self.may_produce_value(expected.as_deref(), held, APPEND_DEPTH_MAX),
             // A number may be spelled in several ways; all of them end in a digit.
             (Operation::Increment { .. }, Status::Done | Status::Overflow) => {
                 let ends = |text: &&[u8]| text.last().is_none_or(u8::is_ascii_digit);
-                let mut others = self.values.iter().chain(&self.suffixes);
+                let mut others = self.cas_values.iter().chain(&self.suffixes);
                 self.may_be_a_number(held) && (self.has_increment || others.any(ends))
             }
             (Operation::Append { value }, Status::Done) => {
@@ -76,8 +77,8 @@ impl<'a> DependentWrites<'a> {
         }
     }
 
-    /// Whether some of these writes may turn `held` into `wanted`, looking back at most `depth` appends.
-    fn may_produce(&self, wanted: Option<&[u8]>, held: Option<&[u8]>, depth: u32) -> bool {
+    /// Whether writes of unknown outcome may turn the value `held` into `wanted`, tracing back at most `depth` appends.
+    fn may_produce_value(&self, wanted: Option<&[u8]>, held: Option<&[u8]>, depth: u32) -> bool {
         if wanted == held || depth == 0 {
             return true;
         }
@@ -86,31 +87,31 @@ impl<'a> DependentWrites<'a> {
             wanted.strip_suffix(*tail).is_some_and(|rest| {
                 // The key may have been absent before the first append. Empty appends change nothing else, so skip them.
                 rest.is_empty() && held.is_none()
-                    || !tail.is_empty() && self.may_produce(Some(rest), held, depth - 1)
+                    || !tail.is_empty() && self.may_produce_value(Some(rest), held, depth - 1)
             })
         };
         self.has_increment && is_number_prefix(wanted) && self.may_be_a_number(held)
-            || self.values.contains(&wanted)
+            || self.cas_values.contains(&wanted)
             || self.suffixes.iter().any(is_end)
     }
 
     /// Whether the value may be or become a number. Appending never makes a non-numeric value numeric.
     fn may_be_a_number(&self, held: Option<&[u8]>) -> bool {
-        held.is_none_or(is_number_prefix) || self.values.iter().any(|value| is_number_prefix(value))
+        held.is_none_or(is_number_prefix)
+            || self.cas_values.iter().any(|value| is_number_prefix(value))
     }
 
     fn may_produce_length(&self, wanted: usize, held: Option<&[u8]>) -> bool {
         let room = wanted.checked_sub(held.unwrap_or_default().len());
         self.has_increment
-            || self.values.iter().any(|value| value.len() <= wanted)
+            || self.cas_values.iter().any(|value| value.len() <= wanted)
             || room.is_some_and(|room| self.suffixes.iter().any(|tail| tail.len() <= room))
     }
 }
 
 /// The maximum number of appends traced back from a wanted value.
-const DEPTH_MAX: u32 = 6;
+const APPEND_DEPTH_MAX: u32 = 6;
 
-/// Whether `answer` is correct for a key with the value `held`.
 pub(super) fn answer_matches(record: &Record, answer: &Answer, held: Option<&[u8]>) -> bool {
     Execution::compute(&record.operation, held).matches(&record.operation, held, answer)
 }
@@ -121,7 +122,6 @@ pub(super) const fn masks_earlier_writes(operation: &Operation) -> bool {
     !matches!(operation, Operation::Append { .. })
 }
 
-/// Whether `value` could be a prefix of a decimal number.
 fn is_number_prefix(value: &[u8]) -> bool {
     value.iter().all(|byte| matches!(byte, b'+' | b'-' | b'0'..=b'9'))
 }

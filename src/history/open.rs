@@ -45,7 +45,6 @@ impl<'a> UnknownWrites<'a> {
         self.classes.is_empty()
     }
 
-    /// Returns counts in which no write has executed.
     pub(super) fn zero_counts(&self) -> ExecutedCounts {
         vec![0; self.classes.len()]
     }
@@ -55,7 +54,6 @@ impl<'a> UnknownWrites<'a> {
         self.classes[class].operation
     }
 
-    /// Returns the total number of writes of unknown outcome.
     pub(super) fn count(&self) -> usize {
         self.classes.iter().map(|class| class.invoked_at.len()).sum()
     }
@@ -85,7 +83,7 @@ pub(super) const fn is_blind_write(operation: &Operation) -> bool {
     matches!(operation, Operation::Put { .. } | Operation::Delete)
 }
 
-/// Whether `one` has used no more writes of any class than `other`, and so allows everything that `other` does.
+/// Whether `one` has executed at most as many unknown writes of each class as `other`, so it can do all `other` can.
 pub(super) fn dominates(one: &ExecutedCounts, other: &ExecutedCounts) -> bool {
     one.iter().zip(other).all(|(one, other)| one <= other)
 }

@@ -49,14 +49,14 @@ impl LogRank {
 /// Checks that the log positions of all answers are unique and consistent with real time.
 pub fn check_order(keys: &RecordsByKey<'_>) -> Finding {
     let mut finding = Finding::new("order");
-    let mut groups: Vec<(GroupId, Vec<Ranked<'_>>)> = Vec::new();
+    let mut groups: Vec<(GroupId, Vec<SortItem<'_>>)> = Vec::new();
     let mut position_of: Map<GroupId, usize> = Map::default();
     for (_, records) in keys.iter() {
         for &record in records {
             let Some(answer) = record.answer() else { continue };
             let group = answer.place.group;
             if !answer.place.is_known() {
-                finding.unchecked += 1;
+                finding.undecided += 1;
                 continue;
             }
             finding.checked += 1;
@@ -64,7 +64,7 @@ pub fn check_order(keys: &RecordsByKey<'_>) -> Finding {
                 groups.push((group, Vec::new()));
                 groups.len() - 1
             });
-            groups[position].1.push(Ranked::new(record, answer.place));
+            groups[position].1.push(SortItem::new(record, answer.place));
         }
     }
     groups.cold_sort_by_key(|&(group, _)| group);
@@ -78,22 +78,22 @@ pub fn check_order(keys: &RecordsByKey<'_>) -> Finding {
 
 /// An answered command with copies of its sort keys, which avoid cache misses on the record.
 #[derive(Clone, Copy)]
-struct Ranked<'a> {
+struct SortItem<'a> {
     rank: LogRank,
-    invoked: Time,
-    completed: Time,
+    start: Time,
+    end: Time,
     record: &'a Record,
 }
 
-impl<'a> Ranked<'a> {
+impl<'a> SortItem<'a> {
     fn new(record: &'a Record, place: Place) -> Self {
         let Record { invoked, completed, .. } = *record;
-        Self { rank: LogRank::new(record, place), invoked, completed, record }
+        Self { rank: LogRank::new(record, place), start: invoked, end: completed, record }
     }
 }
 
-fn check_unique_positions(commands: &mut [Ranked<'_>], finding: &mut Finding) {
-    commands.cold_sort_by_key(|command| (command.rank, command.invoked));
+fn check_unique_positions(commands: &mut [SortItem<'_>], finding: &mut Finding) {
+    commands.cold_sort_by_key(|command| (command.rank, command.start));
     for pair in commands.windows(2) {
         if pair[0].rank == pair[1].rank && pair[0].rank.position != READ_POSITION {
             finding.add_contradiction("two writes in one place:", [pair[0].record, pair[1].record]);
@@ -101,12 +101,12 @@ fn check_unique_positions(commands: &mut [Ranked<'_>], finding: &mut Finding) {
     }
 }
 
-fn check_unique_sequences(commands: &[Ranked<'_>], finding: &mut Finding) {
+fn check_unique_sequences(commands: &[SortItem<'_>], finding: &mut Finding) {
     let in_session = commands.iter().filter(|command| command.record.session.0 != 0);
     let mut identities: Vec<(SessionId, Sequence, Time, &Record)> = in_session
-        .map(|&Ranked { invoked, record, .. }| (record.session, record.sequence, invoked, record))
+        .map(|&SortItem { start, record, .. }| (record.session, record.sequence, start, record))
         .collect();
-    identities.cold_sort_by_key(|&(session, sequence, invoked, _)| (session, sequence, invoked));
+    identities.cold_sort_by_key(|&(session, sequence, start, _)| (session, sequence, start));
     for pair in identities.windows(2) {
         if (pair[0].0, pair[0].1) == (pair[1].0, pair[1].1) {
             finding.add_contradiction(
@@ -117,15 +117,15 @@ fn check_unique_sequences(commands: &[Ranked<'_>], finding: &mut Finding) {
     }
 }
 
-fn check_real_time_order(commands: &mut [Ranked<'_>], finding: &mut Finding) {
+fn check_real_time_order(commands: &mut [SortItem<'_>], finding: &mut Finding) {
     let mut ended = commands.to_vec();
-    ended.cold_sort_by_key(|command| (command.completed, command.rank));
-    commands.cold_sort_by_key(|command| (command.invoked, command.rank));
+    ended.cold_sort_by_key(|command| (command.end, command.rank));
+    commands.cold_sort_by_key(|command| (command.start, command.rank));
     let mut ended = ended.into_iter().peekable();
     // Track the highest-ranked command that has completed so far.
-    let mut latest: Option<Ranked<'_>> = None;
+    let mut latest: Option<SortItem<'_>> = None;
     for begun in commands.iter() {
-        while let Some(over) = ended.next_if(|over| over.completed < begun.invoked) {
+        while let Some(over) = ended.next_if(|over| over.end < begun.start) {
             if latest.is_none_or(|latest| latest.rank < over.rank) {
                 latest = Some(over);
             }

@@ -41,7 +41,7 @@ pub enum Operation {
     },
     /// Removes the key.
     Delete,
-    /// Sets the value if the key holds what is expected.
+    /// Sets the value if the key has the expected value.
     CompareAndSet {
         /// The value that the key must have; `None` means that it must be absent.
         expected: Option<Vec<u8>>,
@@ -53,8 +53,7 @@ pub enum Operation {
         /// The amount to add.
         delta: i64,
     },
-    /// Changes nothing: the other commands of its atomic batch happen only if the key holds what is
-    /// expected.
+    /// A read-only condition: the other commands of its atomic batch run only if the key has the expected value.
     Compare {
         /// The value that the key must have; `None` means that it must be absent.
         expected: Option<Vec<u8>>,
@@ -98,7 +97,7 @@ pub enum Status {
     Done,
     /// Get, delete: the key is absent.
     NotFound,
-    /// Compare, compare-and-set: the key holds something else.
+    /// For a compare or compare-and-set: the key does not have the expected value.
     CompareFailed,
     /// Increment: the value is not a decimal 64-bit integer.
     NotANumber,

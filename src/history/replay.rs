@@ -46,7 +46,7 @@ fn replay_key(records: &[&Record], finding: &mut Finding) {
     if let Some(first) = places.next()
         && (!first.is_known() || places.any(|place| place.group != first.group))
     {
-        finding.unchecked += answered.len() as u64;
+        finding.undecided += answered.len() as u64;
         return;
     }
     let open = UnknownWrites::from_records(records);
@@ -58,7 +58,7 @@ fn replay_key(records: &[&Record], finding: &mut Finding) {
         let is_next = last.is_some_and(|last| last.rank.is_adjacent_to(this.rank));
         match worlds.step(&open, growth, (!is_next).then_some(until), this.record, this.answer) {
             AnswerCheck::Consistent => finding.checked += 1,
-            AnswerCheck::Undecided => finding.unchecked += 1,
+            AnswerCheck::Undecided => finding.undecided += 1,
             AnswerCheck::Contradicts => {
                 let text = explanation(&worlds, open.count(), this);
                 let last = last.map(|last| last.record);
@@ -70,7 +70,6 @@ fn replay_key(records: &[&Record], finding: &mut Finding) {
     }
 }
 
-/// An answered command with its rank in the log.
 struct AnsweredCommand<'a> {
     rank: LogRank,
     record: &'a Record,

@@ -40,9 +40,9 @@ pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> Finding {
     for (key, records) in keys.iter() {
         let mut search = Search::new(records, steps_max);
         match search.run() {
-            Verdict::Linearizable => finding.checked += search.answered.len() as u64,
+            Verdict::Linearizable => finding.checked += search.answered_commands.len() as u64,
             Verdict::Unfinished => {
-                finding.unchecked += search.answered.len() as u64;
+                finding.undecided += search.answered_commands.len() as u64;
                 finding.unfinished_keys.push(key.to_vec());
             }
             Verdict::NotLinearizable => {
@@ -64,7 +64,7 @@ enum Verdict {
 /// A candidate for the next command in the linearization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Candidate {
-    /// An answered command, by its index in `Search::answered`.
+    /// An answered command, by its index in `Search::answered_commands`.
     Answered(usize),
     /// A write of unknown outcome, by the index of its class.
     Unknown(usize),
@@ -73,26 +73,24 @@ enum Candidate {
 /// A linearized command on the backtracking stack.
 struct SearchFrame {
     choice: Candidate,
-    /// The key's value before the command.
     previous_value: ValueId,
     /// The candidates to try on backtracking, last first.
     alternatives: Vec<Candidate>,
 }
 
-/// The ID of an interned value.
 type ValueId = usize;
 
 struct Search<'a> {
     /// The answered commands, by the time they began.
-    answered: Vec<&'a Record>,
+    answered_commands: Vec<&'a Record>,
     unknown_writes: UnknownWrites<'a>,
-    constraint: PrefixConstraint<'a>,
+    prefix_constraint: PrefixConstraint<'a>,
     /// The answered commands that are not linearized yet.
     remaining: RemainingList,
-    /// The XOR of the `hashes` of the linearized commands.
+    /// The XOR of the `command_hashes` of the linearized commands.
     linearized_hash: u128,
     /// A random number for each answered command.
-    hashes: Vec<u128>,
+    command_hashes: Vec<u128>,
     /// How many writes of unknown outcome are linearized, per class.
     executed_counts: ExecutedCounts,
     current_value: ValueId,
@@ -107,15 +105,15 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(records: &[&'a Record], steps_max: u64) -> Self {
-        let mut answered: Vec<&Record> =
+        let mut answered_commands: Vec<&Record> =
             records.iter().copied().filter(|record| record.answer().is_some()).collect();
-        answered.cold_sort_by_key(|record| record.invoked);
+        answered_commands.cold_sort_by_key(|record| record.invoked);
         let unknown_writes = UnknownWrites::from_records(records);
-        let mut random = fastrand::Rng::with_seed(answered.len() as u64);
+        let mut random = fastrand::Rng::with_seed(answered_commands.len() as u64);
         Self {
-            remaining: RemainingList::new(answered.len()),
+            remaining: RemainingList::new(answered_commands.len()),
             linearized_hash: 0,
-            hashes: answered.iter().map(|_| random.u128(..)).collect(),
+            command_hashes: answered_commands.iter().map(|_| random.u128(..)).collect(),
             executed_counts: unknown_writes.zero_counts(),
             current_value: ValueInterner::ABSENT,
             values: ValueInterner::new(),
@@ -123,8 +121,8 @@ impl<'a> Search<'a> {
             visited: Map::default(),
             dead_end: DeadEnd::default(),
             steps_left: steps_max,
-            constraint: PrefixConstraint::from_records(records),
-            answered,
+            prefix_constraint: PrefixConstraint::from_records(records),
+            answered_commands,
             unknown_writes,
         }
     }
@@ -152,14 +150,14 @@ impl<'a> Search<'a> {
         let mut picks = Vec::new();
         // Collect the commands that could be next, but may need writes of unknown outcome before them.
         let mut needy: Vec<&Record> = Vec::new();
-        if !self.constraint.allows_value(held) {
+        if !self.prefix_constraint.allows_value(held) {
             return picks;
         }
         let before_open = self.value_before_unknown();
         let mut earliest_end = Time(u64::MAX);
         let mut next = self.remaining.first();
         while let Some(at) = next {
-            let record = self.answered[at];
+            let record = self.answered_commands[at];
             if record.invoked > earliest_end {
                 break;
             }
@@ -192,7 +190,7 @@ impl<'a> Search<'a> {
         }
         if picks.is_empty() {
             self.dead_end.update(
-                self.answered.len() - self.remaining.count,
+                self.answered_commands.len() - self.remaining.count,
                 self.current_value,
                 &self.stack,
             );
@@ -202,7 +200,7 @@ impl<'a> Search<'a> {
         picks
     }
 
-    /// Prepends the writes of unknown outcome that may explain a `needy` command, so that they are tried last.
+    /// Prepends the writes of unknown outcome that may explain the answer of a `needy` record, so that they are tried last.
     fn add_unknown_writes(&self, picks: &mut Vec<Candidate>, needy: &[&Record], until: Time) {
         if self.unknown_writes.is_empty() || needy.is_empty() {
             return;
@@ -250,7 +248,7 @@ impl<'a> Search<'a> {
 
     fn operation(&self, pick: Candidate) -> &'a Operation {
         match pick {
-            Candidate::Answered(at) => &self.answered[at].operation,
+            Candidate::Answered(at) => &self.answered_commands[at].operation,
             Candidate::Unknown(class) => self.unknown_writes.operation(class),
         }
     }
@@ -260,7 +258,7 @@ impl<'a> Search<'a> {
         match choice {
             Candidate::Answered(at) => {
                 self.remaining.remove(at);
-                self.linearized_hash ^= self.hashes[at];
+                self.linearized_hash ^= self.command_hashes[at];
             }
             Candidate::Unknown(class) => self.executed_counts[class] += 1,
         }
@@ -275,7 +273,7 @@ impl<'a> Search<'a> {
             match choice {
                 Candidate::Answered(at) => {
                     self.remaining.restore(at);
-                    self.linearized_hash ^= self.hashes[at];
+                    self.linearized_hash ^= self.command_hashes[at];
                 }
                 Candidate::Unknown(class) => self.executed_counts[class] -= 1,
             }
@@ -311,7 +309,6 @@ struct RemainingList {
     /// The list's links, stored at index + 1. Element 0 is the sentinel.
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// The number of elements in the list.
     count: usize,
 }
 
@@ -345,7 +342,6 @@ impl RemainingList {
     }
 }
 
-/// Interns the values that the key takes during the search.
 struct ValueInterner {
     ids: Map<Rc<[u8]>, ValueId>,
     /// The values by ID. ID 0 is the absent value.
@@ -406,19 +402,19 @@ impl DeadEnd {
 
     /// Describes the dead end, and returns the last linearized record and the records that could not follow it.
     fn explain<'a>(&self, search: &Search<'a>) -> (String, Vec<&'a Record>) {
-        let mut undone = RemainingList::new(search.answered.len());
+        let mut undone = RemainingList::new(search.answered_commands.len());
         let mut last = None;
         for pick in &self.linearized {
             if let Candidate::Answered(at) = *pick {
                 undone.remove(at);
-                last = Some(search.answered[at]);
+                last = Some(search.answered_commands[at]);
             }
         }
         let mut records: Vec<&Record> = last.into_iter().collect();
         let mut earliest_end = Time(u64::MAX);
         let mut next = undone.first();
         while let Some(at) = next {
-            let record = search.answered[at];
+            let record = search.answered_commands[at];
             if record.invoked > earliest_end || records.len() > SHOWN_RECORDS_MAX {
                 break;
             }
@@ -430,7 +426,7 @@ impl DeadEnd {
             "there is no order: at best {} of {} answers fit, then the key holds {} and none of the commands \
              after the first below can come next:",
             self.depth.unwrap_or_default(),
-            search.answered.len(),
+            search.answered_commands.len(),
             format_value(search.values.get(self.value)),
         );
         (text, records)

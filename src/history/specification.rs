@@ -138,7 +138,7 @@ mod tests {
 
     const KEY: &[u8] = b"k";
 
-    fn run(operations: &[Operation]) -> Vec<(Status, i64, Option<Vec<u8>>)> {
+    fn execute_all(operations: &[Operation]) -> Vec<(Status, i64, Option<Vec<u8>>)> {
         let mut store = Specification::default();
         operations.iter().map(|operation| store.execute(KEY, operation)).collect()
     }
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn each_command_does_what_its_name_says() {
         let append = |value: &str| Operation::Append { value: value.into() };
-        let answers = run(&[
+        let answers = execute_all(&[
             Operation::Get,
             append("ab"),
             append(""),
@@ -175,7 +175,7 @@ mod tests {
             value: value.into(),
         };
         let statuses: Vec<Status> =
-            run(&[set(Some(""), "a"), set(None, ""), set(None, "b"), set(Some(""), "c")])
+            execute_all(&[set(Some(""), "a"), set(None, ""), set(None, "b"), set(Some(""), "c")])
                 .into_iter()
                 .map(|(status, ..)| status)
                 .collect();
@@ -186,7 +186,8 @@ mod tests {
     #[test]
     fn increments_reject_non_numbers_and_overflow() {
         let add = |delta| Operation::Increment { delta };
-        let answers = run(&[add(-3), put("x"), add(1), put("9223372036854775807"), add(1), add(0)]);
+        let answers =
+            execute_all(&[add(-3), put("x"), add(1), put("9223372036854775807"), add(1), add(0)]);
         let seen: Vec<(Status, i64)> =
             answers.into_iter().map(|(status, number, _)| (status, number)).collect();
         assert_eq!(seen[0], (Status::Done, -3));
@@ -199,7 +200,7 @@ mod tests {
     fn values_are_limited_in_size() {
         let full = "x".repeat(VALUE_MAX);
         let append = |value: &str| Operation::Append { value: value.into() };
-        let answers = run(&[put(&full), append("y"), append("")]);
+        let answers = execute_all(&[put(&full), append("y"), append("")]);
         assert_eq!(answers[1].0, Status::ValueTooLarge);
         assert_eq!(answers[2].0, Status::Done);
     }

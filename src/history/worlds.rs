@@ -15,10 +15,9 @@ use super::specification::Execution;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct State {
     pub(super) value: Option<Vec<u8>>,
-    used: ExecutedCounts,
+    counts: ExecutedCounts,
 }
 
-/// All possible states of a key.
 #[derive(Clone, Debug)]
 pub(super) enum States {
     /// The key is in one of these states.
@@ -27,7 +26,6 @@ pub(super) enum States {
     TooMany,
 }
 
-/// The result of checking one answer against the possible states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AnswerCheck {
     /// At least one possible state matches the answer.
@@ -47,7 +45,7 @@ const EXPLORED_STATES_MAX: usize = 4_000;
 impl States {
     /// Returns the initial state, in which the key is absent.
     pub(super) fn new(open: &UnknownWrites<'_>) -> Self {
-        Self::Known(vec![State { value: None, used: open.zero_counts() }])
+        Self::Known(vec![State { value: None, counts: open.zero_counts() }])
     }
 
     /// Checks the next answer, and updates the states. Only writes of unknown outcome invoked by `until` can precede
@@ -62,7 +60,7 @@ impl States {
     ) -> AnswerCheck {
         let Self::Known(worlds) = self else {
             if let Some(value) = implied_value(&record.operation, answer) {
-                *self = Self::Known(vec![State { value, used: open.zero_counts() }]);
+                *self = Self::Known(vec![State { value, counts: open.zero_counts() }]);
             }
             return AnswerCheck::Undecided;
         };
@@ -118,7 +116,7 @@ impl State {
         }
         let mut world = self.clone();
         change.apply(&mut world.value);
-        world.used[class] += 1;
+        world.counts[class] += 1;
         Some(world)
     }
 }
@@ -150,7 +148,7 @@ fn explore_states(
             // The answer fixes the key's value, so applying more writes of unknown outcome cannot yield a better state.
             continue;
         }
-        for (class, operation) in open.available_classes(&world.used, until) {
+        for (class, operation) in open.available_classes(&world.counts, until) {
             if !is_first && is_blind_write(operation) {
                 // A blind write would hide the preceding unknown write, which makes that one pointless.
                 continue;
@@ -191,7 +189,7 @@ impl<'a> ValueConstraint<'a> {
         }
     }
 
-    /// Whether appending to `held` can reach the target.
+    /// Whether appending to `held` can satisfy the constraint.
     fn is_reachable_from(&self, held: Option<&[u8]>) -> bool {
         let held = held.unwrap_or_default();
         match self {
@@ -230,7 +228,7 @@ fn remove_dominated(mut worlds: Vec<State>) -> Vec<State> {
     let mut kept: Vec<State> = Vec::new();
     for world in worlds {
         let rivals = kept.iter().rev().take_while(|rival| rival.value == world.value);
-        if !rivals.into_iter().any(|rival| dominates(&rival.used, &world.used)) {
+        if !rivals.into_iter().any(|rival| dominates(&rival.counts, &world.counts)) {
             kept.push(world);
         }
     }

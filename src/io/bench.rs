@@ -27,7 +27,7 @@ pub struct LogAppender {
     /// measurement.
     pending_segments: usize,
     /// The following scratch buffers are reused, and are empty between batches.
-    writes: Vec<Write>,
+    queued_writes: Vec<Write>,
     events: Vec<Completion>,
     wanted_segments: Vec<SegmentId>,
 }
@@ -49,7 +49,7 @@ impl LogAppender {
             waker,
             last_index: Index::ZERO,
             pending_segments: 0,
-            writes: Vec::new(),
+            queued_writes: Vec::new(),
             events: Vec::new(),
             wanted_segments: Vec::new(),
         })
@@ -65,7 +65,7 @@ impl LogAppender {
             waker,
             last_index: last,
             pending_segments,
-            writes,
+            queued_writes,
             events,
             wanted_segments,
         } = self;
@@ -76,14 +76,14 @@ impl LogAppender {
                     *last = last.next();
                     stage_entries(log, groups, *last, payload);
                 }
-                if log.seal_batch(writes).is_none() {
+                if log.seal_batch(queued_writes).is_none() {
                     break;
                 }
             }
-            for Write { id: write, segment, offset, bytes } in writes.drain(..) {
+            for Write { id: write, segment, offset, bytes } in queued_writes.drain(..) {
                 disk.write(LogWrite { write_id: write, segment, offset, bytes });
             }
-            log.segments_wanted(wanted_segments);
+            log.segments_to_create(wanted_segments);
             *pending_segments += wanted_segments.len();
             wanted_segments.drain(..).for_each(|segment| disk.prepare_segment(segment));
             disk.submit(ring);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use sunstar_admin::Archiver;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
-use sunstar_peering::{Founding, InitialLaneCounts};
+use sunstar_peering::{FoundingConfig, InitialLaneCounts};
 use sunstar_placement::{NodeInfo, Overrides, ShardMap};
 
 use super::exporting::Exporter;
@@ -22,7 +22,7 @@ pub struct NodeConfig {
     pub cluster: ClusterId,
     /// The bootstrap settings, if this is one of the cluster's initial nodes. With an empty data directory, the node
     /// determines `cluster`, `groups` and `shard_map` during startup.
-    pub founding: Option<Founding>,
+    pub founding: Option<FoundingConfig>,
     /// The lane counts that the cluster may have been bootstrapped with. Used with `founding`.
     pub initial_lanes: InitialLaneCounts,
     /// The directory of all durable data; formatted at the first start.
@@ -73,7 +73,7 @@ pub struct NodeConfig {
     pub idle_poll_time_us: u64,
     /// The kernel interface used for I/O.
     pub io_backend: IoBackend,
-    /// Which features of `io_uring` the cores use.
+    /// Which features of `check_io_uring` the cores use.
     pub reactor_backend: ReactorBackend,
     /// Has no effect; the setting is still accepted.
     pub task_quota_ms: u64,
@@ -97,15 +97,15 @@ pub struct NodeConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IoBackend {
-    /// `io_uring` where the machine allows it, and otherwise `epoll`.
+    /// `check_io_uring` where the machine allows it, and otherwise `epoll`.
     Auto,
-    /// Requires `io_uring`; the node fails to start without it.
+    /// Requires `check_io_uring`; the node fails to start without it.
     IoUring,
-    /// `epoll`, with threads for log I/O. The node makes no `io_uring` system calls.
+    /// `epoll`, with threads for log I/O. The node makes no `check_io_uring` system calls.
     Epoll,
 }
 
-/// Which features of `io_uring` the cores use.
+/// Which features of `check_io_uring` the cores use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReactorBackend {
     /// One ring per core, with every feature that the kernel offers.
@@ -253,12 +253,12 @@ impl NodeConfig {
     ///
     /// # Panics
     /// If there are more cores than preflight allows.
-    pub(super) fn cores(&self) -> u16 {
+    pub(super) fn core_count(&self) -> u16 {
         u16::try_from(self.smp).expect("preflight limits the number of cores")
     }
 
     /// The node's memory divided by its cores, which bounds each core's buffers.
     pub(super) fn core_memory(&self) -> u64 {
-        self.memory_bytes / u64::from(self.cores())
+        self.memory_bytes / u64::from(self.core_count())
     }
 }

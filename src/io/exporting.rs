@@ -11,7 +11,7 @@ use crate::system::{allocator, threads};
 
 /// The chunk size, and the maximum number of chunks queued for the core. A client that does not read keeps the queue full.
 const CHUNK_BYTES: usize = 256 << 10;
-const CHUNKS_MAX: usize = 8;
+const QUEUED_CHUNKS_MAX: usize = 8;
 
 /// A function that writes a point-in-time copy of the cluster to a temporary file.
 pub type Exporter = fn(&BackupSource) -> Result<File, String>;
@@ -36,13 +36,14 @@ impl Export {
         make: impl FnOnce() -> Result<File, String> + Send + 'static,
     ) -> io::Result<Self> {
         let ((sender, chunks), (at_work, creation_done)) =
-            (flume::bounded(CHUNKS_MAX), flume::bounded(0));
+            (flume::bounded(QUEUED_CHUNKS_MAX), flume::bounded(0));
         let run = move || {
             let file = make();
             // Release unused memory first, because a slow client may block this thread for long.
             allocator::purge();
             drop(at_work);
-            let result = file.and_then(|file| send(file, &sender).map_err(|it| it.to_string()));
+            let result =
+                file.and_then(|file| send_file(file, &sender).map_err(|it| it.to_string()));
             _ = sender.send(Chunk::End(result));
         };
         threads::spawn("export", run).map(|_| Self { chunks, creation_done })
@@ -63,7 +64,7 @@ impl Export {
     }
 }
 
-fn send(mut file: File, sender: &Sender<Chunk>) -> io::Result<()> {
+fn send_file(mut file: File, sender: &Sender<Chunk>) -> io::Result<()> {
     let mut bytes = format!("${}\r\n", file.metadata()?.len()).into_bytes();
     file.rewind()?;
     while !bytes.is_empty() {

@@ -5,7 +5,7 @@
 //! | folder | job |
 //! |---|---|
 //! | `node` | checks the machine, starts the cores and stops them |
-//! | `ring` | a core's loop: one `io_uring` or `epoll`, its sockets, and the mesh between cores |
+//! | `ring` | a core's loop: one `check_io_uring` or `epoll`, its sockets, and the mesh between cores |
 //! | `starting` | answers connections until the cores have loaded their data |
 //! | `data_dir` | the data directory: formatting, recovery, and small files |
 //! | `disk` | a running core's log segments and snapshots |
@@ -37,8 +37,8 @@ pub use disk::{parse_segment_name, parse_snapshot_name, read_end_mark};
 pub use exporting::Exporter;
 pub use node::{DiskProfile, Finding, Grade, check_machine, memory_file_system};
 pub use node::{
-    OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,
-    reset_default_user, run, run_skipping_commands,
+    OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, reset_default_user, run,
+    run_preflight, run_skipping_commands,
 };
 pub use reloading::{Reload, Reloader};
 pub use security::{Port, Security, TlsMode};
@@ -46,14 +46,14 @@ pub use sunstar_admin::{
     Archiver, BackupSource, GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep,
     Route, UnappliedSetting, UserOperation, UsersAndSettings, parsers,
 };
-pub use sunstar_peering::{Founders, Founding, InitialLaneCounts, InitialState};
+pub use sunstar_peering::{Founders, FoundingConfig, InitialLaneCounts, InitialState};
 pub use sunstar_reactor::{CommandId, NotACommandId};
 pub use sunstar_resp::checked_setting;
 pub use system::allocator::Allocator;
 
 // The request and response types of the administration port.
 pub use sunstar_reactor::{
-    EpochView, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
-    GroupRefusal, MemberProgress, NodePlacement, Override, PlacementOperation, PlacementView,
-    Survivor,
+    EpochView, GroupError, GroupMembers, GroupOperation, GroupPlacement, GroupProgress,
+    GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView, Survivor,
+    VoterOverride,
 };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
-use sunstar_admin::{BackupThread, Detail, Inbox, Query, SamplerOutput, post, readmission};
+use sunstar_admin::{BackupThread, Detail, Inbox, Query, SamplerOutput, readmission, submit};
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_metrics::{
     HostStats, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample, Volume,
@@ -22,8 +22,7 @@ use crate::config::NodeConfig;
 use crate::data_dir::Progress;
 use crate::system::{Clock, cpus, process, threads};
 
-const INTERVAL: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
-/// How often the sampler checks whether the node has recovered.
+const SAMPLING_PERIOD: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of a request to the shard master. The next sample retries the request.
 const MASTER_TIMEOUT: Duration = Duration::from_millis(250);
@@ -36,7 +35,7 @@ pub(crate) struct Sampler {
 struct SamplerThread {
     node: NodeId,
     monitor: Monitor,
-    host: HostStats,
+    host_stats: HostStats,
     data_dir: PathBuf,
     cpuset: Vec<usize>,
     reports_load: bool,
@@ -62,7 +61,7 @@ impl Sampler {
         let mut sampling = SamplerThread {
             node: config.node,
             monitor: Monitor::new(config.node).with_redis_listeners(redis_listeners(config)),
-            host: HostStats {
+            host_stats: HostStats {
                 started_at,
                 segment_bytes: config.segment_bytes,
                 cpu_quota: config.cpu_quota,
@@ -73,12 +72,12 @@ impl Sampler {
             cpuset: config.cpuset.clone(),
             reports_load: config.auto_placement,
             clock,
-            readmission_sender: readmission::start(inbox.clone())?,
+            readmission_sender: readmission::spawn_thread(inbox.clone())?,
             backup_thread: BackupThread::start(config.node, config.archiver, inbox.clone())?,
             configured_state: NodeState {
                 zone: config.zone.clone(),
                 flags: config.placement_policy.clone(),
-                cores: config.cores(),
+                cores: config.core_count(),
                 group_bytes_max: config.group_bytes_max,
                 ..NodeState::default()
             },
@@ -91,7 +90,7 @@ impl Sampler {
             while !recovery.is_loaded() && sleep(RECOVERY_POLL_INTERVAL) {}
             loop {
                 sampling.sample(&stopped);
-                if !sleep(INTERVAL) {
+                if !sleep(SAMPLING_PERIOD) {
                     break;
                 }
             }
@@ -103,25 +102,29 @@ impl Sampler {
 impl SamplerThread {
     fn sample(&mut self, stopped: &Receiver<()>) {
         let answer =
-            post(&self.inbox, |responder| Query::Status { detail: Detail::Usage, responder });
+            submit(&self.inbox, |responder| Query::Status { detail: Detail::Usage, responder });
         // Keep waiting for the same query, so that queries do not pile up behind a hung core.
         while !stopped.is_disconnected() {
-            match answer.recv_timeout(INTERVAL) {
-                Ok(report) => return self.publish(Some(report)),
-                Err(RecvTimeoutError::Timeout) => self.publish(None),
+            match answer.recv_timeout(SAMPLING_PERIOD) {
+                Ok(report) => return self.publish_sample(Some(report)),
+                Err(RecvTimeoutError::Timeout) => self.publish_sample(None),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
 
-    fn publish(&mut self, report: Option<NodeReport>) {
+    fn publish_sample(&mut self, report: Option<NodeReport>) {
         let refused: Vec<_> = report.iter().flat_map(|it| &it.refused).map(|it| it.node).collect();
         let now = self.clock.now();
         let wall_time = self.clock.wall_time(now);
-        self.host.idle_time = cpus::idle_time(&self.cpuset).unwrap_or(self.host.idle_time);
-        let host =
-            with_usage(HostStats { volume: volume_space(&self.data_dir), wall_time, ..self.host });
-        let sample = report.map(|it| Sample::new(it, host));
+        self.host_stats.idle_time =
+            cpus::idle_time(&self.cpuset).unwrap_or(self.host_stats.idle_time);
+        let host_stats = with_process_usage(HostStats {
+            disk_space: volume_space(&self.data_dir),
+            wall_time,
+            ..self.host_stats
+        });
+        let sample = report.map(|it| Sample::new(it, host_stats));
         let load = sample
             .as_ref()
             .filter(|_| self.reports_load)
@@ -141,7 +144,7 @@ impl SamplerThread {
         let (encoded_digest, plan_status) = (digest.encode(), self.plan_status.clone());
         let observation = SamplerOutput {
             digest: Arc::new(digest),
-            host,
+            host_stats,
             forecast: forecast.map(|it| *it),
             plan_status,
         };
@@ -160,7 +163,7 @@ impl SamplerThread {
             cores,
             group_bytes_max,
             backup,
-            ..self.monitor.state()?
+            ..self.monitor.node_state()?
         });
         let mut outlook = *self.query(MasterRequest::State { node: self.node, state })?.outlook?;
         let chores = std::mem::take(&mut outlook.chores);
@@ -169,7 +172,8 @@ impl SamplerThread {
     }
 
     fn query(&self, request: MasterRequest) -> Option<PlacementView> {
-        match post(&self.inbox, |asker| Query::Report(request, asker)).recv_timeout(MASTER_TIMEOUT)
+        match submit(&self.inbox, |asker| Query::Report(request, asker))
+            .recv_timeout(MASTER_TIMEOUT)
         {
             Ok(AdminOutcome::Placement(answer)) => answer.ok(),
             _ => None,
@@ -178,8 +182,8 @@ impl SamplerThread {
 }
 
 /// Returns `host` with current CPU time, resident memory and descriptor limit. Does not block.
-pub(super) fn with_usage(host: HostStats) -> HostStats {
-    let usage = process::usage();
+pub(super) fn with_process_usage(host: HostStats) -> HostStats {
+    let usage = process::resource_usage();
     HostStats {
         cpu_time: Micros(usage.cpu_user.0 + usage.cpu_system.0),
         resident_bytes: usage.resident_bytes,

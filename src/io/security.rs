@@ -1,13 +1,13 @@
 //! The settings that decide who may connect. All of them can change while the node runs.
 
-use sunstar_acl::Policy;
+use sunstar_acl::LoginPolicy;
 use sunstar_tls::{ClientTls, NodeTls};
 
 /// A node's authentication and TLS settings.
 #[derive(Clone, Debug)]
 pub struct Security {
     /// The rules for passwords and logins.
-    pub policy: Policy,
+    pub auth_policy: LoginPolicy,
     /// The maximum number of pending handshakes per core.
     pub handshakes_max: usize,
     /// The node's certificates. Without them all connections are plain.
@@ -47,7 +47,7 @@ pub(super) const TLS_REQUIRED: &str = "DENIED this port requires TLS";
 impl Default for Security {
     fn default() -> Self {
         Self {
-            policy: Policy::default(),
+            auth_policy: LoginPolicy::default(),
             handshakes_max: 4_096,
             tls: None,
             tls_mode: TlsMode::Require,
@@ -58,7 +58,7 @@ impl Default for Security {
 
 impl Security {
     /// The TLS settings for connections to other nodes; `None` if those are plain.
-    pub fn outgoing(&self) -> Option<&ClientTls> {
+    pub fn outbound_tls(&self) -> Option<&ClientTls> {
         self.tls.as_ref().filter(|_| self.tls_mode != TlsMode::Allow).map(|tls| &tls.connector)
     }
 

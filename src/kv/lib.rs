@@ -71,7 +71,7 @@ pub use sunstar_store::transfer::{
     PieceAddress, PieceError, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,
     StreamedSlot, round_base_hash,
 };
-pub use sunstar_txn::locks::Notice;
+pub use sunstar_txn::locks::WaitNotice;
 
 pub use self::api::allowance::{DataLimit, MemoryNeed, SizeLimit};
 pub use self::api::command::{
@@ -90,7 +90,7 @@ pub use self::machine::eviction::Victims;
 pub use self::machine::slices::{SuspendedTask, TaskProgress};
 #[doc(hidden)]
 pub use self::snapshot::decisions::CommitDecisions;
-pub use self::snapshot::image::Image;
+pub use self::snapshot::image::View;
 pub use self::snapshot::remains::GarbageQueue;
 pub use self::snapshot::restore::{RestoreError, Restorer};
 pub use self::snapshot::writer::Snapshot;

@@ -25,13 +25,13 @@ sunstar_base::planted_bugs! {
     OnceLeftBehind,
     /// A transaction executes although a watched key has changed.
     WatchIgnored,
-    /// A key's version is only the index of its entry, so different groups give the same versions.
+    /// A key's version is only the log index of its last write, so versions from different groups can collide.
     VersionsOfOneLog,
     /// A newly blocked client is put at the front of the wait queue.
     NewestWaiterFirst,
     /// Two elements are popped for one waiter.
     WaiterServedTwice,
-    /// A script's random numbers follow from an address in the replica's process.
+    /// A script's random numbers are seeded from a memory address, which differs between replicas.
     ScriptSeededLocally,
     /// A call may grow the state beyond its log entry's memory limit.
     AllowanceIgnored,

@@ -5,13 +5,13 @@ use std::error::Error;
 use plotters::prelude::*;
 
 use super::Report;
-use super::report::millis;
+use super::report::micros_to_millis;
 use super::sweep::RateResult;
 
 /// A percentile's name, its colour, and its value in µs. The colours suit readers who are colour-blind (Okabe and Ito).
 type Curve = (&'static str, RGBColor, fn(&Report) -> u64);
 
-const CURVES: [Curve; 3] = [
+const LATENCY_CURVES: [Curve; 3] = [
     ("p50", RGBColor(0, 114, 178), |it| it.p50_us),
     ("p99", RGBColor(230, 159, 0), |it| it.p99_us),
     ("p99.9", RGBColor(204, 121, 167), |it| it.p999_us),
@@ -34,8 +34,8 @@ fn draw_into(svg: &mut String, title: &str, points: &[RateResult]) -> Result<(),
     let fastest = reports().map(|it| it.ops_per_s).fold(1.0, f64::max);
     // Round the limits to powers of ten, so that both ends of the logarithmic axis have a label.
     let decade = |micros: Option<u64>| 10_u64.pow(micros.unwrap_or(1).max(1).ilog10());
-    let least = millis(decade(reports().map(|it| it.p50_us).min()));
-    let most = millis(10 * decade(reports().map(|it| it.p999_us).max()));
+    let least = micros_to_millis(decade(reports().map(|it| it.p50_us).min()));
+    let most = micros_to_millis(10 * decade(reports().map(|it| it.p999_us).max()));
 
     let area = SVGBackend::with_string(svg, (PLOT_WIDTH + LEGEND_WIDTH, 480)).into_drawing_area();
     area.fill(&WHITE)?;
@@ -57,8 +57,8 @@ fn draw_into(svg: &mut String, title: &str, points: &[RateResult]) -> Result<(),
         .label_style((FONT, 14))
         .light_line_style(TRANSPARENT)
         .draw()?;
-    for (row, (name, colour, latency)) in (0..).zip(CURVES) {
-        let line = reports().map(|it| (it.ops_per_s, millis(latency(it)).max(least)));
+    for (row, (name, colour, latency)) in (0..).zip(LATENCY_CURVES) {
+        let line = reports().map(|it| (it.ops_per_s, micros_to_millis(latency(it)).max(least)));
         let style = colour.filled().stroke_width(2);
         chart.draw_series(LineSeries::new(line, style).point_size(3))?;
         // The legend lists the highest percentile at the top.

@@ -13,7 +13,6 @@ use super::options::LoadOptions;
 
 /// A benchmark client for any protocol.
 pub(super) trait Client: Machine {
-    /// Creates the client with the index `number`.
     fn new(options: &LoadOptions, number: usize) -> Self;
 
     /// Returns whether the client knows which servers to send commands to.
@@ -28,7 +27,6 @@ pub(super) trait Client: Machine {
     /// Submits a command. Its result will carry `ticket`.
     fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>);
 
-    /// Takes the result of the next completed command, if any.
     fn take_ended(&mut self) -> Option<CommandResult<'_>>;
 
     /// Returns whether a completed command is available without waiting for I/O.
@@ -37,10 +35,8 @@ pub(super) trait Client: Machine {
     /// When `handle_timeout` is to be called, if nothing else happens.
     fn deadline(&self) -> Option<Time>;
 
-    /// Processes the timers that have expired by `now`.
     fn handle_timeout(&mut self, now: Time);
 
-    /// Returns the number of servers that the client knows.
     fn server_count(&self) -> usize;
 
     /// Returns the client's counters of retries and lost connections.
@@ -53,14 +49,12 @@ pub(super) trait Client: Machine {
     fn is_closed(&self) -> bool;
 }
 
-/// The result of a completed command.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum CommandResult<'a> {
     /// A result in the native client's format.
     Completed(Completion<'a>),
     /// A Redis-protocol error reply. The command was not executed.
     Refused {
-        /// The ticket that was passed to `submit`.
         ticket: u64,
         /// The error message, starting with its code.
         message: &'a str,
@@ -68,7 +62,6 @@ pub(super) enum CommandResult<'a> {
 }
 
 impl<'a> CommandResult<'a> {
-    /// Converts a RESP reply into a command's result.
     pub(super) fn from_reply(ticket: u64, reply: &'a [u8]) -> Self {
         let told = |outcome| {
             Self::Completed(Completion { ticket, outcome, evidence: Evidence::default() })
@@ -85,12 +78,11 @@ impl<'a> CommandResult<'a> {
                 ticket,
                 message: str::from_utf8(error).unwrap_or("an unreadable error"),
             },
-            // The gateway replies `UNCERTAIN` when it times out, and no workload expects an array.
+            // The outcome is unknown: `UNCERTAIN` is a gateway timeout, and no workload expects an array reply.
             _ => told(Outcome::Unknown(Doubt::TimedOut)),
         }
     }
 
-    /// Returns the ticket that was passed to `submit`.
     pub(super) const fn ticket(&self) -> u64 {
         match self {
             Self::Completed(completion) => completion.ticket,
@@ -113,8 +105,8 @@ impl<'a> CommandResult<'a> {
 impl Client for Core {
     fn new(options: &LoadOptions, number: usize) -> Self {
         let seed = options.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
-        let mut core = Self::new(&options.targets, Options { seed, ..options.client });
-        core.set_credentials(options.access.credentials.clone());
+        let mut core = Self::new(&options.targets, Options { seed, ..options.client_options });
+        core.set_credentials(options.auth_and_tls.credentials.clone());
         core
     }
 

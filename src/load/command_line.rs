@@ -13,11 +13,11 @@ use serde::Serialize;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
 use sunstar_cli::access::AccessFlags;
-use sunstar_cli::seconds::duration;
+use sunstar_cli::seconds::parse_duration;
 use sunstar_cli::{byte_size, ports};
 use sunstar_client::{Access, Options};
 
-use super::data_types::{DataType, TypedLoad};
+use super::data_types::{DataType, TypeWorkload};
 use super::sweep::{RateResult, TABLE_HEADER, sweep};
 use super::{Distribution, LoadOptions, Progress, Protocol, Workload, chart};
 
@@ -51,10 +51,10 @@ struct Arguments {
     #[arg(long, default_value_t = 256)]
     in_flight: usize,
     /// How long to measure, such as 10s, 500ms or 2m.
-    #[arg(long, default_value = "10s", value_parser = duration)]
+    #[arg(long, default_value = "10s", value_parser = parse_duration)]
     duration: Duration,
     /// How long to run before measuring starts.
-    #[arg(long, default_value = "0s", value_parser = duration)]
+    #[arg(long, default_value = "0s", value_parser = parse_duration)]
     warmup: Duration,
     /// Start this many commands per second, and measure latency from each one's scheduled start
     /// (open loop). Without it, a command starts when another ends (closed loop).
@@ -87,11 +87,11 @@ struct Arguments {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Time limit for one command, including retries.
-    #[arg(long, default_value = "30s", value_parser = duration)]
+    #[arg(long, default_value = "30s", value_parser = parse_duration)]
     timeout: Duration,
     /// Format of the final report.
     #[arg(long, value_enum, default_value = "text")]
-    output: Output,
+    output: OutputFormat,
     /// Record every command and its outcome in this file, for sunstar-check. Use an empty cluster:
     /// the check cannot account for values written earlier.
     #[arg(long, value_name = "FILE")]
@@ -220,7 +220,7 @@ enum DistributionName {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Output {
+enum OutputFormat {
     /// A table.
     Text,
     /// One JSON object; of a sweep, one for each rate.
@@ -231,10 +231,10 @@ enum Output {
 pub fn command(name: &'static str) -> Command {
     Arguments::augment_args(Command::new(name))
         .about("Put load on a Sunstar cluster or Redis servers, and report throughput and latency")
-        .after_help(EXIT_CODES)
+        .after_help(EXIT_CODES_HELP)
 }
 
-const EXIT_CODES: &str = "\
+const EXIT_CODES_HELP: &str = "\
 Exit codes: 0 every command was answered; 1 some were rejected or have an unknown outcome;
 2 the load could not run, or a file could not be written.";
 
@@ -246,7 +246,7 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     let arguments = Arguments::from_arg_matches(matches).expect("parsed by `command`");
     let cause = format!("the workload {} does not use it here", arguments.workload().name());
     warn_of_unused(program, matches, &arguments.unused_options(), &cause);
-    match measure(&arguments) {
+    match run_benchmark(&arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(message) => {
@@ -264,11 +264,12 @@ pub fn warn_of_unused(program: &str, matches: &ArgMatches, ids: &[&str], cause: 
 }
 
 /// Runs the benchmark and prints its report. Returns whether every command succeeded.
-fn measure(arguments: &Arguments) -> Result<bool, String> {
+fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
     arguments.check()?;
-    let options = options(arguments, arguments.access.read()?);
+    let options = build_options(arguments, arguments.access.read()?);
     let (_, data_type) = arguments.workload().workload_and_type();
-    let typed = data_type.map(|data_type| TypedLoad { data_type, elements: arguments.elements });
+    let typed =
+        data_type.map(|data_type| TypeWorkload { data_type, elements_per_key: arguments.elements });
     if let Some(rates) = &arguments.sweep {
         return measure_sweep(arguments, &options, typed, rates);
     }
@@ -276,10 +277,11 @@ fn measure(arguments: &Arguments) -> Result<bool, String> {
         eprintln!("{progress}");
         true
     };
-    let report = super::run_typed(&options, typed, &mut tell).map_err(|error| error.to_string())?;
+    let report =
+        super::run_with_data_type(&options, typed, &mut tell).map_err(|error| error.to_string())?;
     arguments.output.print(&report);
     if let Some(path) = &arguments.hgrm {
-        write(path, &report.hgrm())?;
+        write_file(path, &report.hgrm())?;
     }
     Ok(report.is_clean())
 }
@@ -287,7 +289,7 @@ fn measure(arguments: &Arguments) -> Result<bool, String> {
 fn measure_sweep(
     arguments: &Arguments,
     options: &LoadOptions,
-    typed: Option<TypedLoad>,
+    typed: Option<TypeWorkload>,
     rates: &[u64],
 ) -> Result<bool, String> {
     if rates.is_empty() {
@@ -296,17 +298,17 @@ fn measure_sweep(
     let title =
         format!("Workload {}, protocol {}", arguments.workload().name(), options.protocol.name());
     let mut tell = |points: &[RateResult]| {
-        if points.len() == 1 && arguments.output == Output::Text {
+        if points.len() == 1 && arguments.output == OutputFormat::Text {
             println!("{TABLE_HEADER}");
         }
         arguments.output.print(&points[points.len() - 1]);
-        arguments.svg.iter().try_for_each(|path| write(path, &chart::draw(&title, points)))
+        arguments.svg.iter().try_for_each(|path| write_file(path, &chart::draw(&title, points)))
     };
     // Cap each run, because a rate far above the cluster's capacity would take many times `--duration` to finish.
     let seconds_max = (arguments.warmup + 2 * arguments.duration).as_secs_f64();
     let mut run = |options: &LoadOptions| {
         let mut goes_on = |progress: Progress| progress.elapsed_s < seconds_max;
-        super::run_typed(options, typed, &mut goes_on).map_err(|error| error.to_string())
+        super::run_with_data_type(options, typed, &mut goes_on).map_err(|error| error.to_string())
     };
     let points = sweep(options, rates, &mut run, &mut tell)?;
     if let Some(failure) = points.iter().find_map(|point| point.report.first_failure.as_ref()) {
@@ -315,7 +317,7 @@ fn measure_sweep(
     Ok(points.iter().all(|point| point.report.is_clean()))
 }
 
-impl Output {
+impl OutputFormat {
     fn print(self, result: &(impl Display + Serialize)) {
         match self {
             Self::Text => println!("{result}"),
@@ -335,7 +337,7 @@ fn check_writable(path: &Path) -> std::io::Result<()> {
     if is_new { std::fs::remove_file(path) } else { Ok(()) }
 }
 
-fn write(path: &Path, text: &str) -> Result<(), String> {
+fn write_file(path: &Path, text: &str) -> Result<(), String> {
     std::fs::write(path, text).map_err(|error| write_error(path, &error))
 }
 
@@ -343,7 +345,7 @@ fn write_error(path: &Path, error: &std::io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 
-fn options(arguments: &Arguments, access: Access) -> LoadOptions {
+fn build_options(arguments: &Arguments, auth_and_tls: Access) -> LoadOptions {
     let (workload, data_type) = arguments.workload().workload_and_type();
     LoadOptions {
         targets: arguments.target.clone(),
@@ -359,8 +361,8 @@ fn options(arguments: &Arguments, access: Access) -> LoadOptions {
         duration: arguments.duration.into(),
         warmup: arguments.warmup.into(),
         rate: arguments.rate,
-        keys: arguments.keys,
-        slots: arguments.slots.clone().unwrap_or_default(),
+        key_count: arguments.keys,
+        slot_ranges: arguments.slots.clone().unwrap_or_default(),
         distribution: match arguments.distribution {
             DistributionName::Uniform => Distribution::Uniform,
             DistributionName::Zipfian => Distribution::Zipfian,
@@ -368,9 +370,9 @@ fn options(arguments: &Arguments, access: Access) -> LoadOptions {
         value_size: arguments.value_size,
         preload: !arguments.no_preload,
         seed: arguments.seed,
-        access,
-        history: arguments.history.clone(),
-        client: Options::default().with_operation_timeout(arguments.timeout),
+        auth_and_tls,
+        history_path: arguments.history.clone(),
+        client_options: Options::default().with_operation_timeout(arguments.timeout),
     }
 }
 
@@ -389,7 +391,7 @@ pub fn value_size(text: &str) -> Result<usize, String> {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Arguments {
+    fn parse_args(line: &str) -> Arguments {
         let line = format!("bench --target 7,a:8 {line}");
         let matches =
             command("bench").try_get_matches_from(line.split_whitespace()).expect("valid");
@@ -398,7 +400,8 @@ mod tests {
 
     #[test]
     fn bare_ports_and_size_units_are_parsed() {
-        let options = options(&parse("--value-size 1KiB --read-percent 90"), Access::default());
+        let options =
+            build_options(&parse_args("--value-size 1KiB --read-percent 90"), Access::default());
         assert_eq!(options.targets, ["127.0.0.1:7", "a:8"]);
         assert_eq!(
             (options.value_size, options.workload, options.read_percent),
@@ -417,16 +420,17 @@ mod tests {
             ("get", 90, false),
             ("hash", 90, true),
         ] {
-            let checked = parse(&format!("--workload {workload} --read-percent {percent}")).check();
+            let checked =
+                parse_args(&format!("--workload {workload} --read-percent {percent}")).check();
             assert_eq!(checked.is_ok(), fits, "{workload} {percent}: {checked:?}");
         }
-        assert_eq!(parse("--workload get").unused_options(), ["elements"]);
+        assert_eq!(parse_args("--workload get").unused_options(), ["elements"]);
         assert_eq!(
-            parse("--workload get --no-preload").unused_options(),
+            parse_args("--workload get --no-preload").unused_options(),
             ["elements", "value_size"]
         );
-        assert_eq!(parse("--workload set").unused_options(), ["value_size"]);
-        assert!(parse("--workload list").unused_options().is_empty());
+        assert_eq!(parse_args("--workload set").unused_options(), ["value_size"]);
+        assert!(parse_args("--workload list").unused_options().is_empty());
     }
 
     #[test]
@@ -434,9 +438,9 @@ mod tests {
         let folder = tempfile::tempdir().expect("made");
         let folder = folder.path().display();
         for flag in ["--hgrm", "--history", "--sweep 1 --svg"] {
-            let checked = parse(&format!("{flag} {folder}/absent/file")).check();
+            let checked = parse_args(&format!("{flag} {folder}/absent/file")).check();
             assert!(checked.is_err_and(|error| error.contains("cannot write")), "{flag}");
-            assert_eq!(parse(&format!("{flag} {folder}/file")).check(), Ok(()));
+            assert_eq!(parse_args(&format!("{flag} {folder}/file")).check(), Ok(()));
         }
         assert!(!Path::new(&format!("{folder}/file")).exists());
     }

@@ -15,19 +15,18 @@ pub(super) enum DataType {
     Script,
 }
 
-/// A workload on one Redis data type. Each key holds about `elements` elements.
+/// A workload on one Redis data type. Each key holds about `elements_per_key` elements.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TypedLoad {
+pub(super) struct TypeWorkload {
     pub(super) data_type: DataType,
-    pub(super) elements: u32,
+    pub(super) elements_per_key: u32,
 }
 
-/// The arguments of one generated command.
 pub(super) struct Operands<'a> {
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
-    /// The element's index, less than `TypedLoad::elements`.
-    pub(super) element: u32,
+    /// The element's index, less than `TypeWorkload::elements_per_key`.
+    pub(super) element_index: u32,
     pub(super) score: usize,
 }
 
@@ -35,15 +34,14 @@ pub(super) struct Operands<'a> {
 pub(super) enum Operation {
     Read,
     Write,
-    /// Trims a list that has grown too long.
-    Shrink,
+    TrimList,
 }
 
 const WRITING_SCRIPT: &[u8] =
     b"redis.call('SET', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])";
 const READING_SCRIPT: &[u8] = b"return redis.call('GET', KEYS[1])";
 
-impl TypedLoad {
+impl TypeWorkload {
     /// Returns the key prefix. Each type has its own, so that different workloads can run on the same cluster.
     pub(super) const fn prefix(self) -> Prefix {
         match self.data_type {
@@ -61,19 +59,19 @@ impl TypedLoad {
         self,
         access: Operation,
         is_native: bool,
-        Operands { key, value, element, score }: &Operands<'_>,
+        Operands { key, value, element_index, score }: &Operands<'_>,
         call: &mut Vec<u8>,
     ) {
         let mut numbers = [itoa::Buffer::new(); 2];
         let [first, second] = &mut numbers;
-        let name = first.format(*element).as_bytes();
+        let name = first.format(*element_index).as_bytes();
         let words: &[&[u8]] = match (self.data_type, access) {
             (DataType::Hash, Operation::Read) => &[b"HGET", key, name],
             (DataType::Hash, _) => &[b"HSET", key, name, value],
             (DataType::List, Operation::Read) => &[b"LINDEX", key, name],
             (DataType::List, Operation::Write) => &[b"LPUSH", key, value],
-            (DataType::List, Operation::Shrink) => {
-                &[b"LTRIM", key, b"0", second.format(self.elements - 1).as_bytes()]
+            (DataType::List, Operation::TrimList) => {
+                &[b"LTRIM", key, b"0", second.format(self.elements_per_key - 1).as_bytes()]
             }
             (DataType::Set, Operation::Read) => &[b"SISMEMBER", key, name],
             (DataType::Set, _) if score % 2 == 0 => &[b"SADD", key, name],
@@ -82,7 +80,7 @@ impl TypedLoad {
             (DataType::SortedSet, _) => &[b"ZADD", key, second.format(*score).as_bytes(), name],
             (DataType::Stream, Operation::Read) => &[b"XLEN", key],
             (DataType::Stream, _) => {
-                let length = second.format(self.elements).as_bytes();
+                let length = second.format(self.elements_per_key).as_bytes();
                 &[b"XADD", key, b"MAXLEN", length, b"*", b"field", value]
             }
             (DataType::Script, Operation::Read) if is_native => {
@@ -101,11 +99,11 @@ impl TypedLoad {
 
     /// Returns the number of writes needed to preload one key.
     pub(super) fn preload_writes(self) -> u64 {
-        if self.data_type == DataType::Script { 1 } else { self.elements.into() }
+        if self.data_type == DataType::Script { 1 } else { self.elements_per_key.into() }
     }
 
     /// Returns whether a list needs trimming after a write returned `length`.
     pub(super) fn is_too_long(self, length: i64) -> bool {
-        self.data_type == DataType::List && length > self.elements.into()
+        self.data_type == DataType::List && length > self.elements_per_key.into()
     }
 }

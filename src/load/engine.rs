@@ -7,14 +7,13 @@ use sunstar_client::blocking::{Clock, Sockets};
 use sunstar_client::{Completion, Outcome};
 
 use super::client::{Client, CommandResult};
-use super::data_types::TypedLoad;
+use super::data_types::TypeWorkload;
 use super::mix::{CommandKind, CommandPlan, Generator};
 use super::options::{LoadError, LoadOptions, Protocol};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};
-use super::{process_cpu, seconds, sleep_time};
+use super::{process_cpu_time, sleep_time, to_seconds};
 
-/// The state of one benchmark run.
 pub(super) struct Engine<'a, C> {
     options: &'a LoadOptions,
     clock: Clock,
@@ -24,21 +23,18 @@ pub(super) struct Engine<'a, C> {
     /// Whether the native client's results hold RESP replies, which may be errors.
     has_resp_results: bool,
     /// The in-flight commands, indexed by ticket.
-    pending: Vec<PendingCommand>,
-    /// The unused indexes of `pending`.
+    pending_commands: Vec<PendingCommand>,
+    /// The indexes of the in-flight command table that are unused.
     free_tickets: Vec<u32>,
-    /// The number of commands in flight.
     in_flight: usize,
     /// The client that gets the next open-loop command, in round-robin order.
     next_client: usize,
     /// The end of the warm-up. Commands that started earlier are not counted.
     warmup_end: Time,
-    tally: RunStats,
-    /// The history writer, if `--history` was given.
+    stats: RunStats,
     recorder: Option<Recorder>,
 }
 
-/// A client with its in-flight count and limit.
 struct ClientState<C> {
     client: C,
     outstanding: usize,
@@ -49,17 +45,16 @@ struct ClientState<C> {
 struct PendingCommand {
     plan: CommandPlan,
     /// When the command started or, in an open loop, was scheduled to start.
-    started: Time,
+    started_at: Time,
 }
 
-/// The counters and latency histograms of a run.
 struct RunStats {
     ops: u64,
     reads: u64,
     /// The number of commands started in open-loop (fixed-rate) mode.
     started_commands: u64,
     errors: u64,
-    unknown: u64,
+    unknown_outcomes: u64,
     first_failure: Option<String>,
     /// When the last counted command was answered.
     last_reply_at: Time,
@@ -70,10 +65,9 @@ struct RunStats {
 }
 
 impl<'a, C: Client> Engine<'a, C> {
-    /// Connects every client.
     pub(super) fn connect(
         options: &'a LoadOptions,
-        typed: Option<TypedLoad>,
+        typed: Option<TypeWorkload>,
     ) -> Result<Self, LoadError> {
         let mut clients = Vec::with_capacity(options.connections);
         for number in 0..options.connections {
@@ -87,27 +81,27 @@ impl<'a, C: Client> Engine<'a, C> {
         }
         let unused = PendingCommand {
             plan: Generator::new(options, typed).preload_command(0),
-            started: Time(0),
+            started_at: Time(0),
         };
         let places = u32::try_from(options.in_flight).expect("checked: 10 million at most");
         let clock = Clock::new();
-        let recorder = match &options.history {
+        let recorder = match &options.history_path {
             Some(path) => Some(Recorder::create(path, options.in_flight, &clock)?),
             None => None,
         };
         let mut engine = Self {
             options,
             clock,
-            sockets: Sockets::with_access(options.access.clone())?,
+            sockets: Sockets::with_access(options.auth_and_tls.clone())?,
             clients,
             generator: Generator::new(options, typed),
             has_resp_results: typed.is_some() && options.protocol == Protocol::Native,
-            pending: vec![unused; options.in_flight],
+            pending_commands: vec![unused; options.in_flight],
             free_tickets: (0..places).rev().collect(),
             in_flight: 0,
             next_client: 0,
             warmup_end: Time(u64::MAX),
-            tally: RunStats::new(),
+            stats: RunStats::new(),
             recorder,
         };
         engine.await_servers()?;
@@ -115,14 +109,14 @@ impl<'a, C: Client> Engine<'a, C> {
     }
 
     fn await_servers(&mut self) -> Result<(), LoadError> {
-        let LoadOptions { targets, protocol, access, client, .. } = self.options;
+        let LoadOptions { targets, protocol, auth_and_tls, client_options, .. } = self.options;
         let unreachable = |waited: Micros, complaint: Option<&str>| LoadError::Unreachable {
             targets: targets.join(", "),
             seconds: waited.0 / 1_000_000,
             protocol: *protocol,
             complaint: complaint.map(|words| format!(" ({words})")).unwrap_or_default(),
         };
-        let until = self.clock.now() + client.operation_timeout;
+        let until = self.clock.now() + client_options.operation_timeout;
         let mut doubt_at = Some(self.clock.now() + PROBE_DELAY);
         while let Some(waiting) = self.clients.iter().find(|driven| !driven.client.is_ready()) {
             if let Some(reason) = waiting.client.refusal() {
@@ -130,10 +124,10 @@ impl<'a, C: Client> Engine<'a, C> {
             }
             let (now, complaint) = (self.clock.now(), waiting.client.complaint());
             if now >= until {
-                return Err(unreachable(client.operation_timeout, complaint));
+                return Err(unreachable(client_options.operation_timeout, complaint));
             }
             if doubt_at.take_if(|at| now >= *at).is_some() {
-                let wrong = describe_mismatch(targets, *protocol != Protocol::Native, access);
+                let wrong = describe_mismatch(targets, *protocol != Protocol::Native, auth_and_tls);
                 let no_cluster = complaint.filter(|it| it.contains("cluster support disabled"));
                 if let Some(cause) = wrong.as_deref().or(no_cluster) {
                     return Err(unreachable(PROBE_DELAY, Some(cause)));
@@ -161,7 +155,7 @@ impl<'a, C: Client> Engine<'a, C> {
     }
 
     /// Runs for the configured duration, or until `goes_on` returns false, and returns the report.
-    pub(super) fn measure(
+    pub(super) fn run_benchmark(
         mut self,
         goes_on: &mut dyn FnMut(Progress) -> bool,
     ) -> Result<Report, LoadError> {
@@ -174,7 +168,7 @@ impl<'a, C: Client> Engine<'a, C> {
         while self.clock.now() < end || self.in_flight > 0 || intended < end {
             let now = self.clock.now();
             if now >= self.warmup_end && cpu_before.is_none() {
-                cpu_before = Some(process_cpu());
+                cpu_before = Some(process_cpu_time());
             }
             let wake = match self.options.rate {
                 Some(rate) => self.fill_open_loop(now, end, rate, start, &mut intended),
@@ -189,7 +183,7 @@ impl<'a, C: Client> Engine<'a, C> {
                 intended = end;
             }
         }
-        let cpu = process_cpu().0 - cpu_before.unwrap_or_default().0;
+        let cpu = process_cpu_time().0 - cpu_before.unwrap_or_default().0;
         let report = self.report(end, Micros(cpu));
         let now = self.clock.now();
         let recorded = self.recorder.take().map_or(Ok(()), |recorder| recorder.finish(now));
@@ -205,7 +199,7 @@ impl<'a, C: Client> Engine<'a, C> {
         }
         for position in 0..self.clients.len() {
             while self.has_capacity(position) {
-                let choice = self.generator.choose();
+                let choice = self.generator.next_plan();
                 self.start_command(position, choice, now, now);
             }
         }
@@ -224,10 +218,10 @@ impl<'a, C: Client> Engine<'a, C> {
     ) -> Time {
         while *intended <= now && *intended < end {
             let Some(position) = self.next_free_client() else { return Time(u64::MAX) };
-            let choice = self.generator.choose();
+            let choice = self.generator.next_plan();
             self.start_command(position, choice, *intended, now);
-            self.tally.started_commands += 1;
-            *intended = start + Micros(self.tally.started_commands * 1_000_000 / rate);
+            self.stats.started_commands += 1;
+            *intended = start + Micros(self.stats.started_commands * 1_000_000 / rate);
         }
         if *intended < end { *intended } else { Time(u64::MAX) }
     }
@@ -249,15 +243,15 @@ impl<'a, C: Client> Engine<'a, C> {
         None
     }
 
-    fn start_command(&mut self, position: usize, plan: CommandPlan, started: Time, now: Time) {
+    fn start_command(&mut self, position: usize, plan: CommandPlan, started_at: Time, now: Time) {
         let place = self.free_tickets.pop().expect("shares add up to the slots");
-        self.pending[place as usize] = PendingCommand { plan, started };
+        self.pending_commands[place as usize] = PendingCommand { plan, started_at };
         let driven = &mut self.clients[position];
         driven.outstanding += 1;
         self.in_flight += 1;
         let ticket = u64::from(place);
         let recorder = &mut self.recorder;
-        self.generator.command(plan, |command| {
+        self.generator.with_command(plan, |command| {
             if let Some(recorder) = recorder {
                 recorder.begin(ticket, position as u64, &command, now);
             }
@@ -300,10 +294,10 @@ impl<'a, C: Client> Engine<'a, C> {
                 ended => ended,
             };
             if let (Some(recorder), Some(taken)) = (&mut self.recorder, taken) {
-                recorder.end(&ended, taken);
+                recorder.record_result(&ended, taken);
             }
             let place = u32::try_from(ended.ticket()).expect("a place in slots");
-            let slot = self.pending[place as usize];
+            let slot = self.pending_commands[place as usize];
             self.free_tickets.push(place);
             driven.outstanding -= 1;
             self.in_flight -= 1;
@@ -313,25 +307,25 @@ impl<'a, C: Client> Engine<'a, C> {
             {
                 self.generator.handle_reply(slot.plan, applied);
             }
-            if slot.started >= self.warmup_end {
-                self.tally.record_result(&slot, &ended, now);
+            if slot.started_at >= self.warmup_end {
+                self.stats.record_result(&slot, &ended, now);
             } else {
-                self.tally.record_failure(&ended);
+                self.stats.record_failure(&ended);
             }
         }
     }
 
     fn progress(&mut self, start: Time, seconds_of: &mut ProgressTimer) -> Progress {
         let now = self.clock.now();
-        let tally = &mut self.tally;
-        let span = seconds(now.since(seconds_of.last_at));
+        let tally = &mut self.stats;
+        let span = to_seconds(now.since(seconds_of.last_at));
         let progress = Progress {
-            elapsed_s: seconds(now.since(start)),
+            elapsed_s: to_seconds(now.since(start)),
             ops_per_s: per_second(tally.ops - seconds_of.last_ops, span),
             p50_us: tally.recent_latencies.value_at_quantile(0.5),
             p99_us: tally.recent_latencies.value_at_quantile(0.99),
             errors: tally.errors,
-            unknown: tally.unknown,
+            unknown: tally.unknown_outcomes,
             in_flight: self.in_flight,
             warmup: now < self.warmup_end,
         };
@@ -345,10 +339,10 @@ impl<'a, C: Client> Engine<'a, C> {
     }
 
     fn report(&mut self, end: Time, cpu: Micros) -> Report {
-        self.tally.merge_recent();
-        let tally = &mut self.tally;
-        let latencies = std::mem::replace(&mut tally.earlier_latencies, histogram());
-        let span = seconds(tally.last_reply_at.max(end).since(self.warmup_end));
+        self.stats.merge_recent();
+        let tally = &mut self.stats;
+        let latencies = std::mem::replace(&mut tally.earlier_latencies, latency_histogram());
+        let span = to_seconds(tally.last_reply_at.max(end).since(self.warmup_end));
         let counters = || self.clients.iter().map(|driven| driven.client.counters());
         Report {
             r#loop: if self.options.rate.is_some() { "open" } else { "closed" },
@@ -361,10 +355,10 @@ impl<'a, C: Client> Engine<'a, C> {
             p999_us: latencies.value_at_quantile(0.999),
             max_us: latencies.max(),
             errors: tally.errors,
-            unknown: tally.unknown,
+            unknown: tally.unknown_outcomes,
             reads: tally.reads,
             writes: tally.ops - tally.reads,
-            cpu_s: seconds(cpu),
+            cpu_s: to_seconds(cpu),
             duration_s: span,
             frames_repeated: counters().map(|counters| counters.frames_repeated).sum(),
             connections_lost: counters().map(|counters| counters.connections_lost).sum(),
@@ -406,11 +400,11 @@ impl RunStats {
             reads: 0,
             started_commands: 0,
             errors: 0,
-            unknown: 0,
+            unknown_outcomes: 0,
             first_failure: None,
             last_reply_at: Time(0),
-            recent_latencies: histogram(),
-            earlier_latencies: histogram(),
+            recent_latencies: latency_histogram(),
+            earlier_latencies: latency_histogram(),
         }
     }
 
@@ -421,7 +415,7 @@ impl RunStats {
         }
         self.ops += 1;
         self.reads += u64::from(slot.plan.kind == CommandKind::Get);
-        self.recent_latencies.saturating_record(now.since(slot.started).0);
+        self.recent_latencies.saturating_record(now.since(slot.started_at).0);
     }
 
     /// Counts the command if it failed, and returns whether it did.
@@ -434,7 +428,7 @@ impl RunStats {
                 (&mut self.errors, format!("rejected: {reason}"))
             }
             CommandResult::Completed(Completion { outcome: Outcome::Unknown(doubt), .. }) => {
-                (&mut self.unknown, format!("outcome unknown: {doubt}"))
+                (&mut self.unknown_outcomes, format!("outcome unknown: {doubt}"))
             }
             CommandResult::Refused { message: words, .. } => {
                 (&mut self.errors, format!("rejected: {words}"))
@@ -445,7 +439,6 @@ impl RunStats {
         true
     }
 
-    /// Moves the recent latencies into the cumulative histogram.
     fn merge_recent(&mut self) {
         self.earlier_latencies.add(&self.recent_latencies).expect("both have the same bounds");
         self.recent_latencies.reset();
@@ -453,7 +446,7 @@ impl RunStats {
 }
 
 /// Creates a latency histogram in microseconds, up to ten minutes, with three significant digits.
-fn histogram() -> Histogram<u64> {
+fn latency_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 600_000_000, 3).expect("sound bounds")
 }
 

@@ -22,14 +22,12 @@ pub(super) struct Keys {
     prefix: Prefix,
 }
 
-/// The length of every key, in bytes.
 pub(super) const KEY_SIZE: usize = 16;
 
 /// The fixed start of a key name. The rest of the name is decimal digits.
 pub(super) type Prefix = &'static [u8; 5];
 
-/// The key prefix of the string workloads.
-pub(super) const PREFIX: Prefix = b"load-";
+pub(super) const STRING_KEY_PREFIX: Prefix = b"load-";
 
 impl Keys {
     /// Creates a set of `count` keys that hash to `slots`, or to any slot if `slots` is empty.
@@ -55,17 +53,15 @@ impl Keys {
         self.count
     }
 
-    /// The bytes of the key numbered `number`.
     pub(super) fn key(&self, number: u64) -> [u8; KEY_SIZE] {
         let listed = usize::try_from(number).ok().and_then(|number| self.suffixes.get(number));
         format_key(self.prefix, listed.copied().unwrap_or(number))
     }
 
-    /// Draws a random key index in `0..count`.
-    pub(super) fn choose(&self, random: &mut fastrand::Rng) -> u64 {
+    pub(super) fn random_index(&self, random: &mut fastrand::Rng) -> u64 {
         match self.distribution {
             Distribution::Uniform => random.u64(0..self.count),
-            Distribution::Zipfian => scramble(zipfian(random.f64())) % self.count,
+            Distribution::Zipfian => hash_rank(zipfian(random.f64())) % self.count,
         }
     }
 }
@@ -116,7 +112,7 @@ fn zipfian(uniform: f64) -> u64 {
 }
 
 /// Hashes a rank with FNV-1a, as YCSB does, to scatter the hot keys.
-fn scramble(rank: u64) -> u64 {
+fn hash_rank(rank: u64) -> u64 {
     const OFFSET: u64 = 0xCBF2_9CE4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01B3;
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(PRIME);
@@ -131,14 +127,15 @@ mod tests {
 
     #[test]
     fn keys_have_their_size_and_differ() {
-        let keys = Keys::new(PREFIX, 100_000_000_000, Distribution::Uniform, &[]);
+        let keys = Keys::new(STRING_KEY_PREFIX, 100_000_000_000, Distribution::Uniform, &[]);
         assert_eq!(&keys.key(0), b"load-00000000000");
         assert_eq!(&keys.key(98_765_432_109), b"load-98765432109");
     }
 
     #[test]
     fn keys_are_distinct_and_within_the_chosen_slots() {
-        let keys = Keys::new(PREFIX, 1_000, Distribution::Uniform, &[(5, 9), (16_383, 16_383)]);
+        let keys =
+            Keys::new(STRING_KEY_PREFIX, 1_000, Distribution::Uniform, &[(5, 9), (16_383, 16_383)]);
         let all: BTreeSet<_> = (0..1_000).map(|number| keys.key(number)).collect();
         assert_eq!(all.len(), 1_000);
         let slots: BTreeSet<_> = all.iter().map(|key| Slot::of_key(key).number()).collect();
@@ -147,12 +144,12 @@ mod tests {
 
     #[test]
     fn zipfian_frequencies_match_ycsb() {
-        let keys = Keys::new(PREFIX, 1_000, Distribution::Zipfian, &[]);
+        let keys = Keys::new(STRING_KEY_PREFIX, 1_000, Distribution::Zipfian, &[]);
         let mut random = fastrand::Rng::with_seed(1);
         let mut counts = BTreeMap::new();
         let draws = 200_000;
         for _ in 0..draws {
-            *counts.entry(keys.choose(&mut random)).or_insert(0_u32) += 1;
+            *counts.entry(keys.random_index(&mut random)).or_insert(0_u32) += 1;
         }
         let mut counts: Vec<u32> = counts.into_values().collect();
         counts.sort_unstable_by(|a, b| b.cmp(a));
@@ -164,11 +161,11 @@ mod tests {
 
     #[test]
     fn uniform_distribution_is_even() {
-        let keys = Keys::new(PREFIX, 10, Distribution::Uniform, &[]);
+        let keys = Keys::new(STRING_KEY_PREFIX, 10, Distribution::Uniform, &[]);
         let mut random = fastrand::Rng::with_seed(1);
         let mut counts = [0_u32; 10];
         for _ in 0..100_000 {
-            counts[usize::try_from(keys.choose(&mut random)).expect("small")] += 1;
+            counts[usize::try_from(keys.random_index(&mut random)).expect("small")] += 1;
         }
         assert!(counts.iter().all(|count| (9_500..10_500).contains(count)), "{counts:?}");
     }

@@ -32,7 +32,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_client::core::Core;
 
 use client::Client;
-use data_types::TypedLoad;
+use data_types::TypeWorkload;
 use engine::Engine;
 use resp::RespClient;
 
@@ -61,43 +61,44 @@ pub fn run_while(
     options: &LoadOptions,
     goes_on: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
-    run_typed(options, None, goes_on)
+    run_with_data_type(options, None, goes_on)
 }
 
 /// Like `run_while`. If `typed` is given, its Redis commands replace the gets and puts.
-fn run_typed(
+fn run_with_data_type(
     options: &LoadOptions,
-    typed: Option<TypedLoad>,
+    typed: Option<TypeWorkload>,
     goes_on: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
     options.check()?;
     match options.protocol {
-        Protocol::Native => load::<Core>(options, typed, goes_on),
-        Protocol::Resp | Protocol::RespCluster => load::<RespClient>(options, typed, goes_on),
+        Protocol::Native => run_with_client::<Core>(options, typed, goes_on),
+        Protocol::Resp | Protocol::RespCluster => {
+            run_with_client::<RespClient>(options, typed, goes_on)
+        }
     }
 }
 
-fn load<C: Client>(
+fn run_with_client<C: Client>(
     options: &LoadOptions,
-    typed: Option<TypedLoad>,
+    typed: Option<TypeWorkload>,
     goes_on: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
     let mut engine = Engine::<C>::connect(options, typed)?;
     if options.preload && options.has_reads() {
         engine.preload();
     }
-    engine.measure(goes_on)
+    engine.run_benchmark(goes_on)
 }
 
 /// CPU time that this process has used, user and system.
-fn process_cpu() -> Micros {
+fn process_cpu_time() -> Micros {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     std::time::Duration::try_from(time).expect("CPU time is not negative").into()
 }
 
-/// Converts a duration to fractional seconds.
 #[expect(clippy::cast_precision_loss, reason = "microseconds of a load fit 52 bits")]
-fn seconds(span: Micros) -> f64 {
+fn to_seconds(span: Micros) -> f64 {
     span.0 as f64 / 1e6
 }
 

@@ -2,8 +2,8 @@
 
 use sunstar_client::{Applied, Command};
 
-use super::data_types::{Operands, Operation, TypedLoad};
-use super::keys::{KEY_SIZE, Keys, PREFIX};
+use super::data_types::{Operands, Operation, TypeWorkload};
+use super::keys::{KEY_SIZE, Keys, STRING_KEY_PREFIX};
 use super::options::{LoadOptions, Protocol, Workload};
 
 /// A seeded generator of benchmark commands.
@@ -12,8 +12,8 @@ pub(super) struct Generator {
     workload: Workload,
     read_percent: u32,
     /// If set, gets and puts are replaced by reads and writes of this data type.
-    typed_workload: Option<TypedLoad>,
-    is_native: bool,
+    typed_workload: Option<TypeWorkload>,
+    is_native_protocol: bool,
     /// A reusable buffer for encoding a Redis command.
     buffer: Vec<u8>,
     keys: Keys,
@@ -28,45 +28,42 @@ pub(super) struct Generator {
 /// The key, operation and value of one generated command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CommandPlan {
-    /// The key's number.
-    pub(super) key: u64,
+    pub(super) key_index: u64,
     pub(super) kind: CommandKind,
     /// The value's offset in `Generator::value_pool`.
     value_offset: usize,
     element: u32,
 }
 
-/// The operation that a command performs on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommandKind {
     Get,
     Put,
     Append,
     /// Resets an appended value to the empty string, or trims a list.
-    Shrink,
+    ShrinkValue,
 }
 
-/// A value that appends have made this long is emptied: otherwise a load of appends would fill any
-/// memory.
+/// The length at which an appended value is reset to empty, so that the append workload cannot exhaust memory.
 const APPENDED_BYTES_MAX: i64 = 1024;
 
 const DISTINCT_VALUES: usize = 251;
 
 impl Generator {
-    pub(super) fn new(options: &LoadOptions, typed_workload: Option<TypedLoad>) -> Self {
+    pub(super) fn new(options: &LoadOptions, typed_workload: Option<TypeWorkload>) -> Self {
         let mut random = fastrand::Rng::with_seed(options.seed);
         let length = options.value_size + DISTINCT_VALUES;
         Self {
             workload: options.workload,
             read_percent: options.read_percent,
             typed_workload,
-            is_native: options.protocol == Protocol::Native,
+            is_native_protocol: options.protocol == Protocol::Native,
             buffer: Vec::new(),
             keys: Keys::new(
-                typed_workload.map_or(PREFIX, TypedLoad::prefix),
-                options.keys,
+                typed_workload.map_or(STRING_KEY_PREFIX, TypeWorkload::prefix),
+                options.key_count,
                 options.distribution,
-                &options.slots,
+                &options.slot_ranges,
             ),
             value_size: options.value_size,
             value_pool: (0..length).map(|_| random.alphanumeric() as u8).collect(),
@@ -75,10 +72,14 @@ impl Generator {
         }
     }
 
-    /// The next command of the workload.
-    pub(super) fn choose(&mut self) -> CommandPlan {
-        if let Some(key) = self.keys_to_shrink.pop() {
-            return CommandPlan { key, kind: CommandKind::Shrink, value_offset: 0, element: 0 };
+    pub(super) fn next_plan(&mut self) -> CommandPlan {
+        if let Some(key_index) = self.keys_to_shrink.pop() {
+            return CommandPlan {
+                key_index,
+                kind: CommandKind::ShrinkValue,
+                value_offset: 0,
+                element: 0,
+            };
         }
         let kind = match self.workload {
             Workload::Append => CommandKind::Append,
@@ -88,54 +89,54 @@ impl Generator {
         };
         let value_offset = self.random.usize(0..DISTINCT_VALUES);
         CommandPlan {
-            key: self.keys.choose(&mut self.random),
+            key_index: self.keys.random_index(&mut self.random),
             kind,
             value_offset,
-            element: self.element(),
+            element: self.random_element(),
         }
     }
 
-    /// Returns the number of commands needed to preload all keys.
     pub(super) fn preload_writes(&self) -> u64 {
-        self.keys.count().saturating_mul(self.typed_workload.map_or(1, TypedLoad::preload_writes))
+        self.keys
+            .count()
+            .saturating_mul(self.typed_workload.map_or(1, TypeWorkload::preload_writes))
     }
 
-    /// Returns the preload command with the index `number`.
     pub(super) fn preload_command(&mut self, number: u64) -> CommandPlan {
-        let (key, element) = (number % self.keys.count(), number / self.keys.count());
-        // Use an even offset, because an odd one turns a set's `SADD` into `SREM`.
+        let (key_index, element) = (number % self.keys.count(), number / self.keys.count());
+        // With a Redis data type, use an even `value_offset`: an odd one makes the set workload send `SREM`.
         let value_offset =
             self.random.usize(0..DISTINCT_VALUES) & !usize::from(self.typed_workload.is_some());
         CommandPlan {
-            key,
+            key_index,
             kind: CommandKind::Put,
             value_offset,
             element: element.try_into().expect("below `elements`"),
         }
     }
 
-    fn element(&mut self) -> u32 {
-        self.typed_workload.map_or(0, |typed| self.random.u32(0..typed.elements))
+    fn random_element(&mut self) -> u32 {
+        self.typed_workload.map_or(0, |typed| self.random.u32(0..typed.elements_per_key))
     }
 
     /// Builds the command that `choice` describes, and passes it to `submit`.
-    pub(super) fn command<R>(
+    pub(super) fn with_command<R>(
         &mut self,
         choice: CommandPlan,
         submit: impl FnOnce(Command<'_>) -> R,
     ) -> R {
-        let key: &[u8; KEY_SIZE] = &self.keys.key(choice.key);
+        let key: &[u8; KEY_SIZE] = &self.keys.key(choice.key_index);
         let value = &self.value_pool[choice.value_offset..choice.value_offset + self.value_size];
         if let Some(typed) = self.typed_workload {
             let access = match choice.kind {
                 CommandKind::Get => Operation::Read,
                 CommandKind::Put | CommandKind::Append => Operation::Write,
-                CommandKind::Shrink => Operation::Shrink,
+                CommandKind::ShrinkValue => Operation::TrimList,
             };
             let operands =
-                Operands { key, value, element: choice.element, score: choice.value_offset };
+                Operands { key, value, element_index: choice.element, score: choice.value_offset };
             self.buffer.clear();
-            typed.encode_command(access, self.is_native, &operands, &mut self.buffer);
+            typed.encode_command(access, self.is_native_protocol, &operands, &mut self.buffer);
             return submit(Command::Call {
                 key,
                 call: &self.buffer,
@@ -146,7 +147,7 @@ impl Generator {
             CommandKind::Get => Command::Get { key },
             CommandKind::Put => Command::Put { key, value },
             CommandKind::Append => Command::Append { key, value },
-            CommandKind::Shrink => Command::Put { key, value: &[] },
+            CommandKind::ShrinkValue => Command::Put { key, value: &[] },
         })
     }
 
@@ -157,7 +158,7 @@ impl Generator {
             (_, kind) => kind == CommandKind::Append && applied.number > APPENDED_BYTES_MAX,
         };
         if is_too_long {
-            self.keys_to_shrink.push(choice.key);
+            self.keys_to_shrink.push(choice.key_index);
         }
     }
 }

@@ -31,9 +31,9 @@ pub struct LoadOptions {
     /// Commands per second to begin, whatever the cluster does (open loop). `None`: closed loop.
     pub rate: Option<u64>,
     /// How many keys there are.
-    pub keys: u64,
+    pub key_count: u64,
     /// Restricts keys to these inclusive slot ranges. Empty means all slots.
-    pub slots: Vec<slot_runs::Run>,
+    pub slot_ranges: Vec<slot_runs::Run>,
     /// How often each key is chosen.
     pub distribution: Distribution,
     /// Bytes of each value written, or appended.
@@ -43,11 +43,11 @@ pub struct LoadOptions {
     /// The random seed. The same seed generates the same commands.
     pub seed: u64,
     /// Where to write a record of every command, for `sunstar-check`; the keys must not exist before.
-    pub history: Option<PathBuf>,
+    pub history_path: Option<PathBuf>,
     /// The clients' options, such as timeouts.
-    pub client: Options,
+    pub client_options: Options,
     /// The clients' credentials and TLS settings.
-    pub access: Access,
+    pub auth_and_tls: Access,
 }
 
 /// The maximum number of keys with `--slots`, because matching keys are precomputed and kept in memory.
@@ -73,7 +73,7 @@ pub enum Workload {
     Append,
     /// Reads values.
     Get,
-    /// Reads and puts.
+    /// A mix of gets and puts.
     Mixed,
 }
 
@@ -95,10 +95,10 @@ pub enum LoadError {
     },
     /// The operating system could not set up socket polling.
     #[error("cannot wait for sockets: {0} (is the limit of open files reached?)")]
-    System(#[from] std::io::Error),
+    PollSetup(#[from] std::io::Error),
     /// The history file could not be written completely, so it is unusable.
     #[error("cannot write the history {}: {cause}", path.display())]
-    History {
+    HistoryWrite {
         /// The path of the history file.
         path: PathBuf,
         /// The underlying I/O error.
@@ -137,21 +137,20 @@ impl Default for LoadOptions {
             duration: Micros::from_secs(10),
             warmup: Micros(0),
             rate: None,
-            keys: 100_000,
-            slots: Vec::new(),
+            key_count: 100_000,
+            slot_ranges: Vec::new(),
             distribution: Distribution::Uniform,
             value_size: 16,
             preload: true,
             seed: 1,
-            history: None,
-            client: Options::default(),
-            access: Access::default(),
+            history_path: None,
+            client_options: Options::default(),
+            auth_and_tls: Access::default(),
         }
     }
 }
 
 impl Protocol {
-    /// Returns the protocol's name as shown in the report.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Native => "native",
@@ -183,7 +182,6 @@ impl Protocol {
 }
 
 impl LoadOptions {
-    /// Validates the options.
     pub(super) fn check(&self) -> Result<(), LoadError> {
         if self.targets.is_empty() {
             return Err(LoadError::NoTarget);
@@ -205,16 +203,15 @@ impl LoadOptions {
         let rate = self.rate.unwrap_or(1);
         let remedy = "it is 1 to 100000000 a second";
         within("--rate", usize::try_from(rate).unwrap_or(usize::MAX), 1, 100_000_000, remedy)?;
-        let keys = usize::try_from(self.keys).unwrap_or(usize::MAX);
+        let keys = usize::try_from(self.key_count).unwrap_or(usize::MAX);
         within("--keys", keys, 1, 100_000_000_000, "it is 1 to 100 billion")?;
-        if !self.slots.is_empty() {
+        if !self.slot_ranges.is_empty() {
             within("--keys", keys, 1, FILTERED_KEYS_MAX, "of chosen slots it is 1 to 10 million")?;
         }
         let duration = usize::try_from(self.duration.0).unwrap_or(usize::MAX);
         within("--duration", duration, 1, usize::MAX, "nothing can be measured in no time")
     }
 
-    /// Whether the workload reads.
     pub(super) const fn has_reads(&self) -> bool {
         match self.workload {
             Workload::Get => true,

@@ -1,4 +1,4 @@
-//! The history of a load: a record of every command, for `sunstar-check`.
+//! Records every benchmark command in a history file, for `sunstar-check`.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -17,11 +17,11 @@ pub(super) struct Recorder {
     path: PathBuf,
     writer: Writer<BufWriter<File>>,
     /// The in-flight commands, indexed by ticket.
-    pending: Vec<Option<Begun>>,
+    in_flight: Vec<Option<Begun>>,
     /// The lower and upper bound of the system's monotonic time at which the benchmark's clock was zero.
     clock_offset: (Micros, Micros),
     /// The first write error. Nothing more is written after it, and the benchmark fails at the end.
-    failure: Option<std::io::Error>,
+    write_error: Option<std::io::Error>,
 }
 
 impl Recorder {
@@ -36,25 +36,26 @@ impl Recorder {
             let file = BufWriter::with_capacity(1 << 20, File::create(path)?);
             Writer::new(file, boot.trim())
         };
-        let failed = |cause| LoadError::History { path: path.to_owned(), cause };
+        let failed = |cause| LoadError::HistoryWrite { path: path.to_owned(), cause };
         let writer = create().map_err(failed)?;
-        let (before, now, after) = (monotonic(), clock.now(), monotonic());
+        let (before, now, after) = (monotonic_now(), clock.now(), monotonic_now());
         let clock_offset = (Micros(before.0 - now.0), Micros(after.0 + 1 - now.0));
-        let pending = std::iter::repeat_with(|| None).take(outstanding).collect();
-        Ok(Self { path: path.to_owned(), writer, pending, clock_offset, failure: None })
+        let in_flight = std::iter::repeat_with(|| None).take(outstanding).collect();
+        Ok(Self { path: path.to_owned(), writer, in_flight, clock_offset, write_error: None })
     }
 
     /// Records a command's start. `now` must not be later than its submission.
     pub(super) fn begin(&mut self, ticket: u64, client: u64, command: &Command<'_>, now: Time) {
-        self.pending[ticket_index(ticket)] = Some(command.begun(client, now + self.clock_offset.0));
+        self.in_flight[ticket_index(ticket)] =
+            Some(command.begun(client, now + self.clock_offset.0));
     }
 
     /// Records a command's result. `now` must not be earlier than its completion.
-    pub(super) fn end(&mut self, ended: &CommandResult<'_>, now: Time) {
-        let begun = self.pending[ticket_index(ended.ticket())].take().expect("it had begun");
+    pub(super) fn record_result(&mut self, ended: &CommandResult<'_>, now: Time) {
+        let begun = self.in_flight[ticket_index(ended.ticket())].take().expect("it had begun");
         let record = ended.record(begun, now + self.clock_offset.1);
-        if self.failure.is_none() {
-            self.failure = self.writer.write(&record).err();
+        if self.write_error.is_none() {
+            self.write_error = self.writer.write(&record).err();
         }
     }
 
@@ -62,15 +63,15 @@ impl Recorder {
     pub(super) fn finish(mut self, now: Time) -> Result<(), LoadError> {
         let now = now + self.clock_offset.1;
         let mut finish = || {
-            if let Some(failure) = self.failure.take() {
+            if let Some(failure) = self.write_error.take() {
                 return Err(failure);
             }
-            for begun in self.pending.drain(..).flatten() {
+            for begun in self.in_flight.drain(..).flatten() {
                 self.writer.write(&begun.unanswered(now))?;
             }
             self.writer.flush()
         };
-        finish().map_err(|cause| LoadError::History { path: self.path.clone(), cause })
+        finish().map_err(|cause| LoadError::HistoryWrite { path: self.path.clone(), cause })
     }
 }
 
@@ -79,7 +80,7 @@ fn ticket_index(ticket: u64) -> usize {
 }
 
 /// Reads the monotonic clock, which all processes on this machine share.
-fn monotonic() -> Micros {
+fn monotonic_now() -> Micros {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     std::time::Duration::try_from(time).expect("time since the start of the machine").into()
 }

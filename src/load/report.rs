@@ -20,9 +20,9 @@ pub struct Progress {
     pub errors: u64,
     /// Commands of unknown outcome, since the beginning.
     pub unknown: u64,
-    /// Commands outstanding now.
+    /// The number of commands currently in flight.
     pub in_flight: usize,
-    /// Whether this is still the warm-up.
+    /// Whether the benchmark is still in its warm-up phase.
     pub warmup: bool,
 }
 
@@ -35,7 +35,7 @@ pub struct Report {
     pub protocol: &'static str,
     /// The number of nodes that the cluster reports or, with `resp`, the number of target addresses.
     pub nodes: usize,
-    /// Commands answered.
+    /// The number of commands that got a reply.
     pub ops: u64,
     /// Commands answered per second, over `duration_s`.
     pub ops_per_s: f64,
@@ -51,9 +51,9 @@ pub struct Report {
     pub errors: u64,
     /// The number of commands that may or may not have been executed.
     pub unknown: u64,
-    /// Reads answered.
+    /// The number of reads that got a reply.
     pub reads: u64,
-    /// Writes answered.
+    /// The number of writes that got a reply.
     pub writes: u64,
     /// CPU seconds of this process, user and system, while it was measured.
     pub cpu_s: f64,
@@ -61,7 +61,7 @@ pub struct Report {
     pub duration_s: f64,
     /// Frames resent after a lost connection, a rejection or a timeout.
     pub frames_repeated: u64,
-    /// Connections lost.
+    /// The number of connections that were lost.
     pub connections_lost: u64,
     /// The error of the first failed command.
     pub first_failure: Option<String>,
@@ -84,7 +84,7 @@ impl Report {
         );
         for step in self.latencies.iter_quantiles(5) {
             let quantile = step.quantile();
-            let value = millis(step.value_iterated_to());
+            let value = micros_to_millis(step.value_iterated_to());
             let count = self.latencies.count_between(0, step.value_iterated_to());
             write!(text, "{value:>12.3} {quantile:>14.12} {count:>10}").expect("memory");
             if quantile < 1.0 {
@@ -93,7 +93,7 @@ impl Report {
             text.push('\n');
         }
         let (mean, deviation) = (self.latencies.mean() / 1e3, self.latencies.stdev() / 1e3);
-        let (max, total) = (millis(self.latencies.max()), self.latencies.len());
+        let (max, total) = (micros_to_millis(self.latencies.max()), self.latencies.len());
         writeln!(text, "#[Mean    = {mean:>12.3}, StdDeviation   = {deviation:>12.3}]")
             .expect("memory");
         writeln!(text, "#[Max     = {max:>12.3}, Total count    = {total:>12}]").expect("memory");
@@ -102,14 +102,14 @@ impl Report {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "latencies fit 52 bits")]
-pub(super) fn millis(micros: u64) -> f64 {
+pub(super) fn micros_to_millis(micros: u64) -> f64 {
     micros as f64 / 1e3
 }
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { elapsed_s, ops_per_s, in_flight, errors, unknown, .. } = self;
-        let (p50, p99) = (millis(self.p50_us), millis(self.p99_us));
+        let (p50, p99) = (micros_to_millis(self.p50_us), micros_to_millis(self.p99_us));
         let warmup = if self.warmup { "  (warm-up)" } else { "" };
         write!(
             f,
@@ -137,7 +137,7 @@ impl fmt::Display for Report {
             ("max", self.max_us),
         ];
         for (name, micros) in latencies {
-            writeln!(f, "  {name:<10} {:>12.3} ms", millis(micros))?;
+            writeln!(f, "  {name:<10} {:>12.3} ms", micros_to_millis(micros))?;
         }
         write!(f, "  client CPU {cpu:>12.3} µs per command")?;
         if let Some(failure) = &self.first_failure {

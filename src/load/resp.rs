@@ -60,7 +60,7 @@ pub(super) struct RespClient {
     /// The index (modulo the length of `links`) of the server that gets the next `PING` or `CLUSTER SLOTS`.
     next_server: usize,
     is_ready: bool,
-    probe: ProbeState,
+    probe_state: ProbeState,
     /// No probe or retry is sent before this time.
     resume_at: Time,
     retry_queue: Vec<QueuedRetry>,
@@ -68,22 +68,21 @@ pub(super) struct RespClient {
     local_results: VecDeque<Completion<'static>>,
     /// The indexes of the links that have unprocessed replies.
     readable_links: Vec<usize>,
-    actions: VecDeque<Action>,
+    io_actions: VecDeque<Action>,
     /// The ID of the next connection. IDs are never reused.
     next_connection: u64,
     /// The error from the last failed `PING` or `CLUSTER SLOTS`.
     probe_error: Option<String>,
     credentials: Option<Credentials>,
     /// The reason why a server permanently rejected this client.
-    refusal: Option<String>,
+    rejection_reason: Option<String>,
     counters: Counters,
 }
 
 /// The state of the probe (`PING` or `CLUSTER SLOTS`) that precedes the benchmark's commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProbeState {
-    /// The probe needs to be sent, or sent again.
-    Due,
+    NeedsSend,
     InFlight,
     /// The probe was answered, and the answer is not known to be stale.
     Answered,
@@ -94,22 +93,22 @@ impl Client for RespClient {
         let links = options.targets.iter().map(|target| Link::new(target.clone())).collect();
         Self {
             now: Time(0),
-            timeout: options.client.operation_timeout,
+            timeout: options.client_options.operation_timeout,
             is_cluster: options.protocol == Protocol::RespCluster,
             links,
             slot_owners: vec![NO_OWNER; usize::from(SLOT_COUNT)],
             next_server: number,
             is_ready: false,
-            probe: ProbeState::Due,
+            probe_state: ProbeState::NeedsSend,
             resume_at: Time(0),
             retry_queue: Vec::new(),
             local_results: VecDeque::new(),
             readable_links: Vec::new(),
-            actions: VecDeque::new(),
+            io_actions: VecDeque::new(),
             next_connection: 1,
             probe_error: None,
-            credentials: options.access.credentials.clone(),
-            refusal: None,
+            credentials: options.auth_and_tls.credentials.clone(),
+            rejection_reason: None,
             counters: Counters::default(),
         }
     }
@@ -123,7 +122,7 @@ impl Client for RespClient {
     }
 
     fn refusal(&self) -> Option<&str> {
-        self.refusal.as_deref()
+        self.rejection_reason.as_deref()
     }
 
     fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>) {
@@ -159,7 +158,7 @@ impl Client for RespClient {
     }
 
     fn deadline(&self) -> Option<Time> {
-        let resumes = !self.retry_queue.is_empty() || self.probe == ProbeState::Due;
+        let resumes = !self.retry_queue.is_empty() || self.probe_state == ProbeState::NeedsSend;
         let links = self.links.iter().filter_map(Link::deadline);
         links.chain(resumes.then_some(self.resume_at)).min()
     }
@@ -191,10 +190,10 @@ impl Client for RespClient {
 
 impl Machine for RespClient {
     fn poll_action(&mut self) -> Option<Action> {
-        if self.actions.is_empty() && self.now >= self.resume_at {
+        if self.io_actions.is_empty() && self.now >= self.resume_at {
             self.resume();
         }
-        let action = self.actions.pop_front();
+        let action = self.io_actions.pop_front();
         if let Some(Action::Send { connection }) = action
             && let Some(at) = self.link_index(connection)
         {
@@ -226,7 +225,7 @@ impl Machine for RespClient {
     }
 
     fn handle_refusal(&mut self, reason: &str) {
-        self.refusal = Some(reason.to_owned());
+        self.rejection_reason = Some(reason.to_owned());
     }
 
     fn handle_closed(&mut self, connection: ConnectionId, now: Time) {
@@ -289,19 +288,19 @@ impl RespClient {
                 link.enqueue(awaited, &[b"AUTH", user, password]);
             }
             let address = link.address.clone();
-            self.actions.push_back(Action::Connect { connection, address });
+            self.io_actions.push_back(Action::Connect { connection, address });
             connection
         };
         if !link.is_send_queued {
             link.is_send_queued = true;
-            self.actions.push_back(Action::Send { connection });
+            self.io_actions.push_back(Action::Send { connection });
         }
     }
 
     /// Sends the probe if it is due, and retries the queued commands.
     fn resume(&mut self) {
-        if self.probe == ProbeState::Due {
-            self.probe = ProbeState::InFlight;
+        if self.probe_state == ProbeState::NeedsSend {
+            self.probe_state = ProbeState::InFlight;
             let deadline = self.now + self.timeout;
             let awaited = PendingRequest { kind: RequestKind::Probe, deadline, redirects: 0 };
             let question: &[&[u8]] =
@@ -309,8 +308,10 @@ impl RespClient {
             self.send(awaited, question);
         }
         for stray in std::mem::take(&mut self.retry_queue) {
-            match (stray.pending.kind, self.route(stray.pending.kind)) {
-                (RequestKind::Command { ticket, .. }, _) if stray.pending.deadline <= self.now => {
+            match (stray.pending_request.kind, self.route(stray.pending_request.kind)) {
+                (RequestKind::Command { ticket, .. }, _)
+                    if stray.pending_request.deadline <= self.now =>
+                {
                     self.complete_locally(ticket, Outcome::Rejected(Rejection::TimedOut));
                 }
                 (_, Some(at)) => self.resend(at, &stray),
@@ -318,11 +319,11 @@ impl RespClient {
             }
         }
         if !self.retry_queue.is_empty() {
-            self.pause();
+            self.back_off();
         }
     }
 
-    fn pause(&mut self) {
+    fn back_off(&mut self) {
         self.resume_at = self.now + RETRY_DELAY;
     }
 
@@ -333,7 +334,7 @@ impl RespClient {
     /// Closes a connection whose server timed out or violated the protocol.
     fn close_link(&mut self, at: usize) {
         if let Some(connection) = self.links[at].connection {
-            self.actions.push_back(Action::Close { connection });
+            self.io_actions.push_back(Action::Close { connection });
         }
         self.on_link_lost(at);
     }
@@ -342,9 +343,9 @@ impl RespClient {
     fn on_link_lost(&mut self, at: usize) {
         self.counters.connections_lost += 1;
         for (stray, was_sent) in self.links[at].reset() {
-            match stray.pending.kind {
+            match stray.pending_request.kind {
                 RequestKind::Login => {}
-                RequestKind::Probe => self.probe = ProbeState::Due,
+                RequestKind::Probe => self.probe_state = ProbeState::NeedsSend,
                 RequestKind::Command { ticket, is_read: false, .. } if was_sent => {
                     self.complete_locally(ticket, Outcome::Unknown(Doubt::TimedOut));
                 }
@@ -355,13 +356,13 @@ impl RespClient {
             self.next_server += 1;
         }
         self.schedule_probe();
-        self.pause();
+        self.back_off();
     }
 
     /// Schedules a new probe, because the known servers or slots may be stale.
     fn schedule_probe(&mut self) {
-        if self.probe == ProbeState::Answered {
-            self.probe = ProbeState::Due;
+        if self.probe_state == ProbeState::Answered {
+            self.probe_state = ProbeState::NeedsSend;
         }
     }
 
@@ -370,7 +371,7 @@ impl RespClient {
         while let Some(&at) = self.readable_links.last() {
             match self.links[at].next_reply() {
                 Ok(Some(reply)) => {
-                    let RequestKind::Command { ticket, .. } = reply.pending.kind else {
+                    let RequestKind::Command { ticket, .. } = reply.pending_request.kind else {
                         self.on_control_reply(at, &reply);
                         continue;
                     };
@@ -402,17 +403,17 @@ impl RespClient {
         self.schedule_probe();
         let Some((slot, address)) = moved else {
             self.retry_queue.push(stray);
-            self.pause();
+            self.back_off();
             return true;
         };
         self.counters.redirects += 1;
         let named = self.link_to(address);
         self.slot_owners[slot.position()] = owner_index(named);
-        stray.pending.redirects += 1;
-        if stray.pending.redirects > REDIRECTS_MAX {
-            stray.pending.redirects = 0;
+        stray.pending_request.redirects += 1;
+        if stray.pending_request.redirects > REDIRECTS_MAX {
+            stray.pending_request.redirects = 0;
             self.retry_queue.push(stray);
-            self.pause();
+            self.back_off();
         } else {
             self.resend(named, &stray);
         }
@@ -425,12 +426,12 @@ impl RespClient {
         let bytes = link.reply_bytes(reply);
         let text = String::from_utf8_lossy(bytes);
         if let Some(error) = text.strip_prefix('-').filter(|error| is_permanent_refusal(error)) {
-            self.refusal.get_or_insert_with(|| error.trim_end().to_owned());
+            self.rejection_reason.get_or_insert_with(|| error.trim_end().to_owned());
         }
-        if reply.pending.kind == RequestKind::Login {
+        if reply.pending_request.kind == RequestKind::Login {
             return;
         }
-        self.probe = ProbeState::Due;
+        self.probe_state = ProbeState::NeedsSend;
         let runs = match Reader::new(bytes).token() {
             Ok(Token::Error(error)) => {
                 Err(format!("{} said: {}", link.address, String::from_utf8_lossy(error)))
@@ -444,16 +445,17 @@ impl RespClient {
         match runs.and_then(|runs| if knows(&runs) { Ok(runs) } else { Err(nothing()) }) {
             Ok(runs) => {
                 self.update_slot_owners(runs);
-                (self.is_ready, self.probe, self.probe_error) = (true, ProbeState::Answered, None);
+                (self.is_ready, self.probe_state, self.probe_error) =
+                    (true, ProbeState::Answered, None);
             }
             Err(complaint) => self.probe_error = Some(complaint),
         }
         if self.is_cluster {
             self.next_server += 1;
         }
-        // Back off, because an immediate probe would get the same reply. After a successful first probe, start at once.
+        // Back off, as repeating the request at once gets the same reply. Skip that if the first one succeeded.
         if !(is_first && self.is_ready) {
-            self.pause();
+            self.back_off();
         }
     }
 

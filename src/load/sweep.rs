@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::report::millis;
+use super::report::micros_to_millis;
 use super::{LoadOptions, Report};
 
 /// The default rates of `--sweep`, in percent of closed-loop throughput. Latency rises fastest near 100.
@@ -72,7 +72,7 @@ impl RateResult {
 impl fmt::Display for RateResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { ops_per_s, p50_us, p99_us, p999_us, errors, unknown, .. } = self.report;
-        let [p50, p99, p999] = [p50_us, p99_us, p999_us].map(millis);
+        let [p50, p99, p999] = [p50_us, p99_us, p999_us].map(micros_to_millis);
         write!(
             f,
             "{:>10} {ops_per_s:>13.0} {p50:>10.3} {p99:>10.3} {p999:>10.3} {errors:>8} {unknown:>8}",

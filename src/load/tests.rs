@@ -17,7 +17,7 @@ fn options(targets: &[String]) -> LoadOptions {
         connections: 3,
         in_flight: 50,
         duration: Micros::from_millis(100),
-        keys: 500,
+        key_count: 500,
         ..LoadOptions::default()
     }
 }
@@ -52,7 +52,7 @@ fn appended_values_stay_bounded() {
     let options = LoadOptions {
         workload: Workload::Append,
         value_size: 200,
-        keys: 3,
+        key_count: 3,
         in_flight: 6,
         ..options(&served.addresses)
     };
@@ -83,31 +83,30 @@ fn history_records_every_command_and_passes_the_check() {
     let path = folder.path().join("history");
     let options = LoadOptions {
         workload: Workload::Mixed,
-        history: Some(path.clone()),
-        keys: 50,
+        history_path: Some(path.clone()),
+        key_count: 50,
         ..options(&served.addresses)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
     let file = std::fs::File::open(&path).expect("written");
     let history = History::read(std::io::BufReader::new(file)).expect("as written");
     // Preload writes are recorded in the history but not counted in the report.
-    assert_eq!(history.records.len() as u64, report.ops + options.keys);
+    assert_eq!(history.records.len() as u64, report.ops + options.key_count);
     for finding in check(&history.records) {
         assert!(finding.is_clean(), "{finding}");
     }
-    let nowhere = LoadOptions { history: Some(folder.path().join("no/file")), ..options };
+    let nowhere = LoadOptions { history_path: Some(folder.path().join("no/file")), ..options };
     let error = run(&nowhere, &mut |_| {}).expect_err("no such folder");
     assert!(error.to_string().starts_with("cannot write the history "), "{error}");
 }
 
-/// Returns options for benchmarking the fake Redis servers.
 fn redis_options(served: &redis::RunningServers, protocol: Protocol) -> LoadOptions {
     LoadOptions { protocol, ..options(&served.addresses) }
 }
 
 #[test]
 fn benchmarks_a_single_redis_server() {
-    let served = redis::RunningServers::start(1, redis::Redis::default());
+    let served = redis::RunningServers::start(1, redis::FakeRedis::default());
     let options =
         LoadOptions { workload: Workload::Mixed, ..redis_options(&served, Protocol::Resp) };
     let report = run(&options, &mut |_| {}).expect("it serves");
@@ -121,7 +120,7 @@ fn benchmarks_a_single_redis_server() {
 
 #[test]
 fn follows_redis_cluster_redirects() {
-    let served = redis::RunningServers::start(3, redis::Redis::default());
+    let served = redis::RunningServers::start(3, redis::FakeRedis::default());
     let options =
         LoadOptions { workload: Workload::Mixed, ..redis_options(&served, Protocol::RespCluster) };
     let report = run(&options, &mut |_| {}).expect("it serves");
@@ -140,14 +139,14 @@ fn follows_redis_cluster_redirects() {
 
 #[test]
 fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
-    let redis = redis::Redis { commands_per_connection: 100, ..redis::Redis::default() };
+    let redis = redis::FakeRedis { commands_per_connection: 100, ..redis::FakeRedis::default() };
     let served = redis::RunningServers::start(3, redis);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("history");
     let options = LoadOptions {
         workload: Workload::Mixed,
-        history: Some(path.clone()),
-        keys: 50,
+        history_path: Some(path.clone()),
+        key_count: 50,
         in_flight: 12,
         // An open loop sends 2,000 commands however slow the machine is, so some connection reaches its command limit.
         rate: Some(20_000),
@@ -164,9 +163,10 @@ fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
 
 #[test]
 fn cluster_mode_against_a_standalone_server_fails_clearly() {
-    let served = redis::RunningServers::start(1, redis::Redis::default());
-    let client = Options { operation_timeout: Micros::from_millis(200), ..Options::default() };
-    let options = LoadOptions { client, ..redis_options(&served, Protocol::RespCluster) };
+    let served = redis::RunningServers::start(1, redis::FakeRedis::default());
+    let client_options =
+        Options { operation_timeout: Micros::from_millis(200), ..Options::default() };
+    let options = LoadOptions { client_options, ..redis_options(&served, Protocol::RespCluster) };
     let error = run(&options, &mut |_| {}).expect_err("it is none").to_string();
     let address = &served.addresses[0];
     let words = format!("({address} said: ERR This instance has cluster support disabled)");

@@ -34,7 +34,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// `lua-src` does not say where its sources are. So a child process has it run only the
+/// Locates the C sources of `lua-src`, which does not expose their path. A child process builds it with only the
 /// preprocessor, whose output begins with the path of its input.
 fn find_sources(probe: &Path) -> Result<PathBuf> {
     let flags = env::var("CFLAGS").unwrap_or_default() + " -E";

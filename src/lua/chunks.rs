@@ -7,11 +7,10 @@ use sunstar_base::collections::Map;
 use crate::Source;
 use crate::binding::{Heap, Root, Value};
 
-/// Each index of the chunk cache is cleared when its sources, plus `OVERHEAD` each, exceed this size.
+/// The total source size, plus `ENTRY_OVERHEAD_BYTES` per source, above which a map of compiled chunks is cleared.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// Whether a source is compiled as a script or as a function library.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Script,

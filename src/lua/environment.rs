@@ -26,37 +26,40 @@ pub(crate) struct Environment {
     pub(crate) load_globals: Root,
     pub(crate) function_globals: Root,
     /// The environment of a library's code: an empty table that forwards to `load_globals`, and later to `function_globals`.
-    pub(crate) proxy: Root,
+    pub(crate) globals_proxy: Root,
 }
 
 impl Environment {
     pub(crate) fn new(heap: Heap, has_clock: bool) -> Self {
         let builder = GlobalsBuilder { heap };
-        let libraries = builder.libraries(has_clock);
+        let libraries = builder.build_libraries(has_clock);
 
-        let script = builder.globals(&libraries);
+        let script = builder.build_globals(&libraries);
         builder.set(script, "KEYS", Value::Boolean(false));
         builder.set(script, "ARGV", Value::Boolean(false));
-        builder
-            .finish_globals(script, builder.redis(&[LibraryKind::Redis, LibraryKind::RedisEval]));
+        builder.finish_globals(
+            script,
+            builder.add_redis(&[LibraryKind::Redis, LibraryKind::RedisEval]),
+        );
 
-        let function_globals = builder.globals(&libraries);
-        builder.finish_globals(function_globals, builder.redis(&[LibraryKind::Redis]));
+        let function_globals = builder.build_globals(&libraries);
+        builder.finish_globals(function_globals, builder.add_redis(&[LibraryKind::Redis]));
 
-        let (load_globals, redis) = (heap.table(0, 0), builder.redis(&[LibraryKind::FunctionLoad]));
+        let (load_globals, redis) =
+            (heap.new_table(0, 0), builder.add_redis(&[LibraryKind::FunctionLoad]));
         builder.freeze_with_index(redis, heap.rooted_value(Root::MISSING_GLOBAL));
         builder.finish_globals(load_globals, redis);
 
-        let proxy = heap.table(0, 0);
-        builder.freeze_with_index(proxy, Value::Table(load_globals));
+        let globals_proxy = heap.new_table(0, 0);
+        builder.freeze_with_index(globals_proxy, Value::Table(load_globals));
 
         for word in COMMON_STRINGS.split(' ') {
-            heap.root(heap.string(word));
+            heap.root(heap.string_value(word));
         }
-        let [script, load_globals, function_globals, proxy] =
-            [script, load_globals, function_globals, proxy]
+        let [script, load_globals, function_globals, globals_proxy] =
+            [script, load_globals, function_globals, globals_proxy]
                 .map(|table| heap.root(Value::Table(table)));
-        Self { script_globals: script, load_globals, function_globals, proxy }
+        Self { script_globals: script, load_globals, function_globals, globals_proxy }
     }
 }
 
@@ -66,7 +69,7 @@ struct GlobalsBuilder<'v> {
 }
 
 impl<'v> GlobalsBuilder<'v> {
-    fn libraries(&self, has_clock: bool) -> Vec<(&'static str, Value<'v>)> {
+    fn build_libraries(&self, has_clock: bool) -> Vec<(&'static str, Value<'v>)> {
         self.heap.string_metatable().freeze();
         let libraries = [
             ("bit", Some(LibraryKind::Bit)),
@@ -81,7 +84,7 @@ impl<'v> GlobalsBuilder<'v> {
         let open = |(name, group)| {
             let table = match self.standard_global(name) {
                 Value::Table(table) => table,
-                _ => self.heap.table(0, 0),
+                _ => self.heap.new_table(0, 0),
             };
             if let Some(group) = group {
                 libraries::install(self.heap, table, group, 0);
@@ -96,8 +99,8 @@ impl<'v> GlobalsBuilder<'v> {
             .collect()
     }
 
-    fn globals(&self, libraries: &[(&str, Value<'v>)]) -> Table<'v> {
-        let globals = self.heap.table(0, libraries.len());
+    fn build_globals(&self, libraries: &[(&str, Value<'v>)]) -> Table<'v> {
+        let globals = self.heap.new_table(0, libraries.len());
         let base = BASE_GLOBALS.split(' ').map(|name| (name, self.standard_global(name)));
         for (name, value) in libraries.iter().copied().chain(base) {
             self.set(globals, name, value);
@@ -107,13 +110,13 @@ impl<'v> GlobalsBuilder<'v> {
         globals
     }
 
-    fn redis(&self, groups: &[LibraryKind]) -> Table<'v> {
+    fn add_redis(&self, groups: &[LibraryKind]) -> Table<'v> {
         let modes = REPLICATION_MODES.into_iter().filter(|_| groups.contains(&LibraryKind::Redis));
-        let redis = self.heap.table(0, LOG_LEVELS.len());
+        let redis = self.heap.new_table(0, LOG_LEVELS.len());
         for (name, number) in modes.chain(LOG_LEVELS) {
             self.set(redis, name, Value::Number(number.into()));
         }
-        self.set(redis, "REDIS_VERSION", self.heap.string("7.4.0"));
+        self.set(redis, "REDIS_VERSION", self.heap.string_value("7.4.0"));
         self.set(redis, "REDIS_VERSION_NUM", Value::Number(0x07_04_00.into()));
         for &group in groups {
             libraries::install(self.heap, redis, group, 0);
@@ -130,7 +133,7 @@ impl<'v> GlobalsBuilder<'v> {
 
     /// Gives a table an `__index` and freezes it.
     fn freeze_with_index(&self, table: Table<'v>, index: Value<'v>) {
-        let metatable = self.heap.table(0, 1);
+        let metatable = self.heap.new_table(0, 1);
         self.set(metatable, "__index", index);
         metatable.freeze();
         self.heap.set_metatable(table, metatable);
@@ -138,10 +141,10 @@ impl<'v> GlobalsBuilder<'v> {
     }
 
     fn standard_global(&self, name: &str) -> Value<'v> {
-        self.heap.globals().get(self.heap.string(name))
+        self.heap.globals().get(self.heap.string_value(name))
     }
 
     fn set(&self, table: Table<'v>, name: &str, value: Value<'v>) {
-        self.heap.set(table, self.heap.string(name), value);
+        self.heap.set(table, self.heap.string_value(name), value);
     }
 }

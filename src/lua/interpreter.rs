@@ -4,14 +4,14 @@ use crate::binding::{Budget, ExitStatus, Heap, Outcome, Root, State, Value, mete
 use crate::chunks::{ChunkCache, Kind};
 use crate::environment::Environment;
 use crate::libraries::{CallBuffers, LibraryState};
-use crate::native::{CostModel, Fault, Meter, Result, until_nul};
+use crate::native::{CostModel, Error, Meter, Result, until_nul};
 use crate::{Host, Invocation, Library, OverLimit, Source, reply, sha1_hex, shebang};
 
 /// The resource limits of a script run. Compiling has a separate budget, because a cached chunk skips it.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     /// The instruction limit of a library's top level in `FUNCTION LOAD`. An [`Invocation`] has its own limit.
-    pub(crate) work: usize,
+    pub(crate) load_work: usize,
     pub(crate) compile_work: usize,
     pub(crate) memory: usize,
     /// Whether garbage is collected. If so, `memory` limits live data, and twice as much is allowed between collections.
@@ -24,7 +24,7 @@ pub(crate) struct Limits {
 const MEMORY_MAX: usize = 64 << 20;
 
 pub(crate) const LIMITS: Limits = Limits {
-    work: 50_000_000,
+    load_work: 50_000_000,
     compile_work: 25_000_000,
     memory: MEMORY_MAX,
     collects_garbage: false,
@@ -84,33 +84,41 @@ impl Interpreter {
     ) -> std::result::Result<Vec<u8>, OverLimit> {
         let result = self.execute(invocation, host);
         let result = result.or_else(|fault| {
-            self.to_error(fault, invocation.work_max).map(|text| reply::error(text.as_bytes()))
+            self.to_error(fault, invocation.work_max)
+                .map(|text| reply::encode_error(text.as_bytes()))
         });
         self.clean_up();
         result
     }
 
     pub(crate) fn check_syntax(&mut self, source: &[u8]) -> std::result::Result<(), String> {
-        let result = self.chunk(Source::Borrowed(source), Kind::Script).map(drop);
+        let result = self.get_or_compile(Source::Borrowed(source), Kind::Script).map(drop);
         self.finish(result)
     }
 
     pub(crate) fn describe(&mut self, source: &[u8]) -> std::result::Result<Library, String> {
         let name = shebang::library_name(source)?;
-        let result = self.chunk(Source::Borrowed(source), Kind::Library).and_then(|chunk| {
-            let Limits { work, memory, collects_garbage, .. } = self.limits;
-            // This runs outside the replicated log, so the newest metering rules apply.
-            let prices = CostModel { collects_garbage, meters_all_bytes: true };
-            let terms = Budget { work, memory, meters_all_bytes: true };
-            let (run, globals) =
-                (&mut LibraryState::new(prices, &mut self.buffers, None, 0), self.environment);
-            self.state.begin_generation();
-            check_loaded(
-                &self.state.load(terms, run, chunk, globals.load_globals, globals.proxy),
-                prices,
-            )?;
-            Ok(run.registry.close().map(|(function, _)| function).collect())
-        });
+        let result =
+            self.get_or_compile(Source::Borrowed(source), Kind::Library).and_then(|chunk| {
+                let Limits { load_work: work, memory, collects_garbage, .. } = self.limits;
+                // This runs outside the replicated log, so the newest metering rules apply.
+                let prices = CostModel { collects_garbage, meters_all_bytes: true };
+                let terms = Budget { instructions: work, memory, meters_all_bytes: true };
+                let (run, globals) =
+                    (&mut LibraryState::new(prices, &mut self.buffers, None, 0), self.environment);
+                self.state.begin_generation();
+                check_loaded(
+                    &self.state.load(
+                        terms,
+                        run,
+                        chunk,
+                        globals.load_globals,
+                        globals.globals_proxy,
+                    ),
+                    prices,
+                )?;
+                Ok(run.registry.close().map(|(function, _)| function).collect())
+            });
         let functions: Vec<_> = self.finish(result)?;
         if functions.is_empty() {
             return Err("ERR No functions registered".into());
@@ -120,18 +128,18 @@ impl Interpreter {
 
     fn execute(&mut self, invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>> {
         let kind = if invocation.function.is_some() { Kind::Library } else { Kind::Script };
-        let chunk = self.chunk(invocation.source, kind)?;
+        let chunk = self.get_or_compile(invocation.source, kind)?;
         let (collects_garbage, meters_all_bytes) =
             (self.limits.collects_garbage, host.meters_all_bytes());
         let prices = CostModel { collects_garbage, meters_all_bytes };
         let terms = Budget {
-            work: invocation.work_max,
+            instructions: invocation.work_max,
             memory: self.memory_max(invocation),
             meters_all_bytes,
         };
         let (state, globals) = (&mut self.state, self.environment);
         let run = &mut LibraryState::new(prices, &mut self.buffers, Some(host), invocation.seed);
-        run.work_granted = terms.work as u64;
+        run.work_granted = terms.instructions as u64;
 
         state.begin_generation();
         let input =
@@ -139,7 +147,7 @@ impl Interpreter {
         let mut name = None;
         let outcome = if let Some(wanted) = invocation.function {
             check_loaded(
-                &state.load(terms, run, chunk, globals.load_globals, globals.proxy),
+                &state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy),
                 prices,
             )?;
             let (function, callback) = run.registry.close_and_take(wanted)?;
@@ -161,9 +169,9 @@ impl Interpreter {
                     let position = truncate_message(position.bytes());
                     text.extend([b" script: ", name.as_bytes(), b", on ", position, b"."].concat());
                 }
-                Ok(reply::error(&text))
+                Ok(reply::encode_error(&text))
             }
-            limit => Err(Fault::LimitReached(limit)),
+            limit => Err(Error::LimitReached(limit)),
         }
     }
 
@@ -174,7 +182,7 @@ impl Interpreter {
             + if self.limits.collects_garbage { ARGUMENT_MEMORY_FACTOR * bytes } else { 0 }
     }
 
-    fn chunk(&mut self, source: Source, kind: Kind) -> Result<Root> {
+    fn get_or_compile(&mut self, source: Source, kind: Kind) -> Result<Root> {
         self.chunks.find(source, kind).map_or_else(|| self.compile(source.bytes(), kind), Ok)
     }
 
@@ -190,16 +198,16 @@ impl Interpreter {
             }
         };
         if let Some(text) = wrong_shebang {
-            return Err(Fault::ErrorReply(text));
+            return Err(Error::ErrorReply(text));
         }
         // All cluster versions share the cached chunks, so compiling uses the oldest metering rules.
         let terms = Budget {
-            work: self.limits.compile_work,
+            instructions: self.limits.compile_work,
             memory: self.limits.memory,
             meters_all_bytes: false,
         };
         let Outcome { heap, exit_status, value, .. } =
-            self.state.compile(terms, shebang::body(source), name);
+            self.state.compile(terms, shebang::strip_shebang(source), name);
         match (exit_status, value) {
             (ExitStatus::Returned, Value::Function(_)) => {
                 Ok(self.chunks.insert(heap, source, kind, value))
@@ -213,7 +221,7 @@ impl Interpreter {
 
     /// Cleans up after compiling or describing a source, and converts any error to text.
     fn finish<T>(&mut self, result: Result<T>) -> std::result::Result<T, String> {
-        let explain = |fault| self.to_error(fault, self.limits.work);
+        let explain = |fault| self.to_error(fault, self.limits.load_work);
         let result = result.map_err(|fault| explain(fault).unwrap_or_else(OverLimit::into_text));
         self.clean_up();
         result
@@ -225,7 +233,8 @@ impl Interpreter {
         {
             // Charge one lookup step first, because the tests' recorded meter readings include it.
             meter::charge_lookup();
-            self.last_meter_reading = (meter::read().work, meter::read().memory);
+            self.last_meter_reading =
+                (meter::current_reading().remaining_work, meter::current_reading().memory);
         }
         self.buffers.clear(BUFFER_CAPACITY_MAX);
         let is_bloated = self.garbage_bytes() > GARBAGE_BYTES_MAX;
@@ -233,11 +242,11 @@ impl Interpreter {
         if is_bloated {
             // Collect incrementally first, because closing a Lua state cannot yield.
             if self.limits.collects_garbage {
-                self.state.collect(true);
+                self.state.collect_garbage(true);
             }
             *self = Self::new(self.limits);
         } else if self.garbage_bytes() > GC_THRESHOLD_BYTES.max(self.live_bytes / 2) {
-            self.state.collect(false);
+            self.state.collect_garbage(false);
             self.live_bytes = self.state.used_memory();
         }
     }
@@ -247,47 +256,47 @@ impl Interpreter {
     }
 
     /// Converts a fault to its error message, or to the limit that was exceeded.
-    fn to_error(&self, fault: Fault, work_max: usize) -> std::result::Result<String, OverLimit> {
+    fn to_error(&self, fault: Error, work_max: usize) -> std::result::Result<String, OverLimit> {
         let exceeded =
             |limit| format!("ERR Script exceeded the limit of {limit}: do less in each call");
         match fault {
-            Fault::ErrorReply(text) => Ok(text),
-            Fault::Message(text) | Fault::Argument(_, text) => Ok(format!("ERR {text}")),
-            Fault::Thrown => Ok("ERR unknown error".into()),
-            Fault::LimitReached(ExitStatus::OutOfMemory) => {
+            Error::ErrorReply(text) => Ok(text),
+            Error::Message(text) | Error::Argument(_, text) => Ok(format!("ERR {text}")),
+            Error::Thrown => Ok("ERR unknown error".into()),
+            Error::LimitReached(ExitStatus::OutOfMemory) => {
                 Err(OverLimit::Memory(exceeded(format!(
                     "{} MiB of memory",
                     if self.limits.collects_garbage {
-                        meter::read().memory_max
+                        meter::current_reading().memory_max
                     } else {
                         self.limits.memory
                     } >> 20
                 ))))
             }
-            Fault::LimitReached(_) => {
+            Error::LimitReached(_) => {
                 Err(OverLimit::Work(exceeded(format!("{work_max} instructions"))))
             }
-            Fault::ReplyTooLong(bytes) => Err(OverLimit::Reply(format!(
+            Error::ReplyTooLong(bytes) => Err(OverLimit::Reply(format!(
                 "ERR Script reply would exceed {bytes} bytes: return less in each call"
             ))),
         }
     }
 }
 
-fn load_error(doing: &str, cause: &[u8]) -> Fault {
-    Fault::ErrorReply(format!("ERR Error {doing}: {}", String::from_utf8_lossy(cause)))
+fn load_error(doing: &str, cause: &[u8]) -> Error {
+    Error::ErrorReply(format!("ERR Error {doing}: {}", String::from_utf8_lossy(cause)))
 }
 
 fn root_string_table(heap: Heap, strings: &[&[u8]]) -> Root {
-    let table = heap.table(strings.len(), 0);
+    let table = heap.new_table(strings.len(), 0);
     for (string, index) in strings.iter().zip(1..) {
-        heap.set_element(table, index, heap.string(string));
+        heap.set_element(table, index, heap.string_value(string));
         sunstar_meter::tick(string.len() as u64 / 16);
     }
     heap.root(Value::Table(table))
 }
 
-/// Fails unless a library's top level has returned.
+/// Fails unless a function library's top-level code ran to completion without an error.
 fn check_loaded(outcome: &Outcome, prices: CostModel) -> Result<()> {
     match outcome.exit_status {
         ExitStatus::Returned => Ok(()),
@@ -295,7 +304,7 @@ fn check_loaded(outcome: &Outcome, prices: CostModel) -> Result<()> {
             let meter = &Meter::new(outcome.heap, prices);
             Err(load_error("registering functions", &error_message(meter, outcome.value)?))
         }
-        limit => Err(Fault::LimitReached(limit)),
+        limit => Err(Error::LimitReached(limit)),
     }
 }
 
@@ -304,7 +313,7 @@ fn error_message<'v>(meter: &Meter<'v>, error: Value<'v>) -> Result<Vec<u8>> {
     let Value::Table(table) = error else {
         return Ok([b"ERR ", truncate_message(meter.heap.stringify(error).bytes())].concat());
     };
-    let text = meter.to_text(table.get(meter.heap.string("err")))?;
+    let text = meter.to_text(table.get(meter.heap.string_value("err")))?;
     Ok(text.map_or(&b"ERR unknown error"[..], truncate_message).to_vec())
 }
 
@@ -315,7 +324,7 @@ fn truncate_message(text: &[u8]) -> &[u8] {
 #[cfg(test)]
 impl Interpreter {
     pub(crate) const fn work_max(&self) -> usize {
-        self.limits.work
+        self.limits.load_work
     }
 
     pub(crate) fn enable_gc_stress(&mut self) {

@@ -33,7 +33,7 @@ use interpreter::{Interpreter, LIMITS, Limits};
 pub use shebang::{Flags, flags_of};
 use sunstar_base::sources::Name;
 
-/// The server, as a script sees it. Its methods must not call [`run`], [`check_syntax`] or [`describe`].
+/// The server, as a script sees it. Its methods must not call [`run`], [`check_syntax`] or [`describe_library`].
 pub trait Host {
     /// Executes a command and returns its cost against [`Invocation::work_max`]. Exceeding that limit ends the script.
     ///
@@ -175,7 +175,6 @@ thread_local! {
     static SPARE: RefCell<[Vec<Box<Interpreter>>; 4]> = RefCell::default();
 }
 
-/// The interpreter configuration of the newest cluster version.
 const NEWEST_LIMITS: Limits = Limits { collects_garbage: true, has_os_clock: true, ..LIMITS };
 
 fn with_interpreter<T>(limits: Limits, work: impl FnOnce(&mut Interpreter) -> T) -> T {

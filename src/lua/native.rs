@@ -25,11 +25,10 @@ const SHORT_STRING_BYTES_MAX: usize = 256;
 /// A string's bytes beyond this length cost twice as much, as in `bucket_of` of `vm/strings.h`.
 const CACHED_STRING_BYTES_MAX: usize = 1 << 20;
 
-pub(crate) type Result<T = ResultCount> = std::result::Result<T, Fault>;
+pub(crate) type Result<T = ResultCount> = std::result::Result<T, Error>;
 
-/// The error of a library function written in Rust.
 #[derive(Debug)]
-pub(crate) enum Fault {
+pub(crate) enum Error {
     /// A Lua error message, to which the caller's source position is added.
     Message(String),
     /// An invalid argument: its zero-based index and the message.
@@ -38,19 +37,18 @@ pub(crate) enum Fault {
     ErrorReply(String),
     /// The value that [`Meter::throw`] has pushed is raised as it is.
     Thrown,
-    /// The script has reached its work or memory limit.
     LimitReached(ExitStatus),
     /// The script's reply would exceed the given number of bytes.
     ReplyTooLong(usize),
 }
 
-impl From<&str> for Fault {
+impl From<&str> for Error {
     fn from(message: &str) -> Self {
         Self::Message(message.into())
     }
 }
 
-impl From<String> for Fault {
+impl From<String> for Error {
     fn from(message: String) -> Self {
         Self::Message(message)
     }
@@ -81,7 +79,6 @@ impl<'v> Meter<'v> {
         self.add_charge(work.min(SINGLE_CHARGE_MAX) + memory.min(SINGLE_CHARGE_MAX) / 8, memory)
     }
 
-    /// Charges work that is free before cluster version 5.
     pub(crate) fn charge_since_v5(&self, work: usize) -> Result<()> {
         if self.cost_model.meters_all_bytes { self.charge(work, 0) } else { Ok(()) }
     }
@@ -111,10 +108,10 @@ impl<'v> Meter<'v> {
             self.pending_charges.set(pending);
             return Ok(());
         }
-        meter::spend(pending.0, pending.1).map_err(Fault::LimitReached)
+        meter::charge_script(pending.0, pending.1).map_err(Error::LimitReached)
     }
 
-    /// Appends to a buffer whose size the script decides.
+    /// Appends `bytes` to a buffer whose size the script controls.
     pub(crate) fn append(&self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
         self.charge_copy(2, bytes.len())?;
         buffer.extend_from_slice(bytes);
@@ -126,14 +123,14 @@ impl<'v> Meter<'v> {
         Ok(Value::String(self.intern(bytes.as_ref())?))
     }
 
-    pub(crate) fn table(&self) -> Result<Table<'v>> {
+    pub(crate) fn new_table(&self) -> Result<Table<'v>> {
         self.charge(30, 80)?;
-        Ok(self.heap.table(0, 0))
+        Ok(self.heap.new_table(0, 0))
     }
 
     /// Creates the table `{name = value}`.
-    pub(crate) fn table_with(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
-        let table = self.table()?;
+    pub(crate) fn new_table_with(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
+        let table = self.new_table()?;
         self.set(table, self.new_string(name)?, value)?;
         Ok(Value::Table(table))
     }
@@ -162,18 +159,18 @@ impl<'v> Meter<'v> {
         Ok(())
     }
 
-    pub(crate) fn field(&self, table: Table<'v>, name: &str) -> Result<Value<'v>> {
+    pub(crate) fn get_field(&self, table: Table<'v>, name: &str) -> Result<Value<'v>> {
         self.charge(20, 0)?;
-        Ok(table.get(self.heap.string(name)))
+        Ok(table.get(self.heap.string_value(name)))
     }
 
-    pub(crate) fn element(&self, table: Table<'v>, index: usize) -> Result<Value<'v>> {
+    pub(crate) fn get_element(&self, table: Table<'v>, index: usize) -> Result<Value<'v>> {
         self.charge(20, 0)?;
-        Ok(table.get(number::from_count(index)))
+        Ok(table.get(number::count_to_value(index)))
     }
 
     /// Returns a table's keys and values, in the order of `pairs`.
-    pub(crate) fn entries(&self, table: Table<'v>) -> Result<Vec<(Value<'v>, Value<'v>)>> {
+    pub(crate) fn table_entries(&self, table: Table<'v>) -> Result<Vec<(Value<'v>, Value<'v>)>> {
         self.charge(50, 0)?;
         self.heap.entries(table).map(|entry| self.charge(30, 96).map(|()| entry)).collect()
     }
@@ -197,16 +194,15 @@ impl<'v> Meter<'v> {
         Ok(text.to_number())
     }
 
-    /// Pushes `values` as a library function's return values.
     #[inline]
     pub(crate) fn push_results(&self, values: impl IntoIterator<Item = Value<'v>>) -> ResultCount {
         ResultCount(values.into_iter().map(|value| self.heap.push(value)).count())
     }
 
     /// Pushes `value` as the error that a library function raises.
-    pub(crate) fn throw(&self, value: Value<'v>) -> Fault {
+    pub(crate) fn throw(&self, value: Value<'v>) -> Error {
         self.heap.push(value);
-        Fault::Thrown
+        Error::Thrown
     }
 
     /// Pushes a library function's error, if any, and returns its status with the pending charges.
@@ -216,17 +212,17 @@ impl<'v> Meter<'v> {
             Ok(returned) => (Status::Returned(returned), returned.0),
             Err(fault) => (self.push_error(fault), 1),
         };
-        let (work, memory) = self.pending_charges.take();
-        NativeResult { work: work + 10 * count, memory, status }
+        let (work, memory_used) = self.pending_charges.take();
+        NativeResult { work_used: work + 10 * count, memory_used, status }
     }
 
-    fn push_error(&self, fault: Fault) -> Status {
+    fn push_error(&self, fault: Error) -> Status {
         let (status, value) = match fault {
-            Fault::Message(text) => (Status::Message, self.new_string(text)),
-            Fault::Argument(index, text) => (Status::Argument(index), self.new_string(text)),
-            Fault::ErrorReply(text) => (Status::Thrown, self.error_reply(text.as_bytes())),
-            Fault::Thrown => return Status::Thrown,
-            Fault::LimitReached(_) | Fault::ReplyTooLong(_) => (Status::Thrown, Ok(Value::Nil)),
+            Error::Message(text) => (Status::Message, self.new_string(text)),
+            Error::Argument(index, text) => (Status::Argument(index), self.new_string(text)),
+            Error::ErrorReply(text) => (Status::Thrown, self.error_reply(text.as_bytes())),
+            Error::Thrown => return Status::Thrown,
+            Error::LimitReached(_) | Error::ReplyTooLong(_) => (Status::Thrown, Ok(Value::Nil)),
         };
         self.heap.push(value.unwrap_or_default());
         status
@@ -242,7 +238,7 @@ impl<'v> Meter<'v> {
         while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = message {
             message = rest;
         }
-        self.table_with("err", self.new_string([code, message].concat())?)
+        self.new_table_with("err", self.new_string([code, message].concat())?)
     }
 
     #[inline]
@@ -252,7 +248,7 @@ impl<'v> Meter<'v> {
         } else {
             self.charge(25 + bytes.len() / 4, 48 + bytes.len())?;
         }
-        Ok(self.heap.text(bytes))
+        Ok(self.heap.new_string(bytes))
     }
 }
 
@@ -273,35 +269,34 @@ impl<'a> Arguments<'a> {
         self.meter.push_results([value])
     }
 
-    pub(crate) fn text(self, index: usize) -> Result<&'a [u8]> {
+    pub(crate) fn string_at(self, index: usize) -> Result<&'a [u8]> {
         self.meter.to_text(self.get(index))?.ok_or_else(|| self.type_error(index, "string"))
     }
 
-    pub(crate) fn number(self, index: usize) -> Result<f64> {
+    pub(crate) fn number_at(self, index: usize) -> Result<f64> {
         self.meter.to_number(self.get(index))?.ok_or_else(|| self.type_error(index, "number"))
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "as luaL_checkint")]
-    pub(crate) fn int(self, index: usize) -> Result<i32> {
-        Ok(number::to_i64(self.number(index)?) as i32)
+    pub(crate) fn int_at(self, index: usize) -> Result<i32> {
+        Ok(number::to_i64(self.number_at(index)?) as i32)
     }
 
     pub(crate) fn int_or(self, index: usize, default: i32) -> Result<i32> {
-        if self.get(index).is_nil() { Ok(default) } else { self.int(index) }
+        if self.get(index).is_nil() { Ok(default) } else { self.int_at(index) }
     }
 
-    fn type_error(self, index: usize, kind: &str) -> Fault {
+    fn type_error(self, index: usize, kind: &str) -> Error {
         let found = self.values.get(index).map_or("no value", |value| value.type_name());
-        Fault::Argument(index, format!("{kind} expected, got {found}"))
+        Error::Argument(index, format!("{kind} expected, got {found}"))
     }
 }
 
 /// Fails with a bad-argument error for `index` unless `holds` is true.
 pub(crate) fn check_argument(holds: bool, index: usize, message: &str) -> Result<()> {
-    if holds { Ok(()) } else { Err(Fault::Argument(index, message.into())) }
+    if holds { Ok(()) } else { Err(Error::Argument(index, message.into())) }
 }
 
-/// Truncates `bytes` at the first NUL, as C does.
 pub(crate) fn until_nul(bytes: &[u8]) -> &[u8] {
     bytes.split(|&byte| byte == 0).next().unwrap_or_default()
 }

@@ -13,8 +13,7 @@ use sunstar_base::float;
 
 use crate::binding::Value;
 
-/// Significant digits that Lua prints.
-pub(crate) const PRECISION: usize = 14;
+pub(crate) const SIGNIFICANT_DIGITS: usize = 14;
 
 /// The length limit of a numeral in bytes. Must match `vm/callbacks.h`.
 const NUMERAL_BYTES_MAX: usize = 1024;
@@ -29,12 +28,12 @@ pub(crate) const fn count_to_f64(count: usize) -> f64 {
     count as f64
 }
 
-pub(crate) const fn from_count<'v>(count: usize) -> Value<'v> {
+pub(crate) const fn count_to_value<'v>(count: usize) -> Value<'v> {
     Value::Number(count as f64)
 }
 
 /// Converts an integer to a Lua number, rounding beyond 2^53.
-pub(crate) const fn from_integer<'v>(number: i64) -> Value<'v> {
+pub(crate) const fn integer_to_value<'v>(number: i64) -> Value<'v> {
     Value::Number(number as f64)
 }
 
@@ -58,16 +57,15 @@ pub(crate) fn to_u64(number: f64) -> u64 {
     }
 }
 
-/// Returns the number as an integer, if that loses nothing.
 pub(crate) fn exact_integer(number: f64) -> Option<i64> {
     (to_i64(number) as f64 - number == 0.0).then(|| to_i64(number))
 }
 
-pub(crate) const fn double_bits(number: f64) -> u64 {
+pub(crate) const fn to_f64_bits(number: f64) -> u64 {
     if number.is_nan() { 0x7ff8 << 48 } else { number.to_bits() }
 }
 
-pub(crate) const fn single_bits(number: f64) -> u32 {
+pub(crate) const fn to_f32_bits(number: f64) -> u32 {
     if number.is_nan() { 0x7fc0 << 16 } else { (number as f32).to_bits() }
 }
 
@@ -77,7 +75,7 @@ pub(crate) fn from_integer_bits(bits: u64, size: usize, is_signed: bool) -> f64 
     if is_signed { ((bits << unused).cast_signed() >> unused) as f64 } else { bits as f64 }
 }
 
-/// Returns the last eight of `bytes`, most significant first.
+/// Decodes the last eight of `bytes` as a big-endian integer.
 pub(crate) fn read_big_endian<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
     bytes.into_iter().fold(0, |bits, &byte| bits << 8 | u64::from(byte))
 }
@@ -102,7 +100,7 @@ pub(crate) fn format_for_reply(number: f64) -> String {
 pub(crate) fn with_formatted<T>(number: f64, look: impl FnOnce(&[u8]) -> T) -> T {
     match format_small_integer(number) {
         Some(digits) => look(digits.as_slice()),
-        None => look(format_general(number, PRECISION).as_bytes()),
+        None => look(format_general(number, SIGNIFICANT_DIGITS).as_bytes()),
     }
 }
 
@@ -116,7 +114,7 @@ pub(crate) fn format_general(number: f64, precision: usize) -> String {
     if number.is_nan() {
         return "nan".into();
     }
-    if precision >= PRECISION && is_small_integer(number) {
+    if precision >= SIGNIFICANT_DIGITS && is_small_integer(number) {
         return to_i64(number).to_string();
     }
     let mut text = format_keeping_zeros(number, precision);
@@ -160,9 +158,9 @@ fn is_small_integer(number: f64) -> bool {
 }
 
 /// C's `strtod`: the number that `text` begins with, and where it ends.
-pub(crate) fn scan(text: &[u8]) -> Option<(f64, usize)> {
+pub(crate) fn strtod(text: &[u8]) -> Option<(f64, usize)> {
     let text = &text[..text.len().min(NUMERAL_BYTES_MAX)];
-    if text.len() <= PRECISION
+    if text.len() <= SIGNIFICANT_DIGITS
         && let Some(integer) = decimal::read(text)
     {
         return Some((integer as f64, text.len()));

@@ -3,7 +3,7 @@
 use sunstar_base::resp::{Protocol, Reader, Token, Writer};
 
 use crate::binding::{Table, Value};
-use crate::native::{Fault, Meter, Result, until_nul};
+use crate::native::{Error, Meter, Result, until_nul};
 use crate::number;
 
 /// The nesting limit of a script's reply. `resp::convert` accepts a few more levels, for an enclosing transaction.
@@ -12,10 +12,9 @@ const DEPTH_MAX: usize = 100;
 /// The initial buffer capacity: enough for a short reply, or for a string's RESP framing.
 const SHORT_REPLY_BYTES: usize = 64;
 
-const MALFORMED: &str = "the command gave a malformed reply";
+const MALFORMED_REPLY: &str = "the command gave a malformed reply";
 
-/// Encodes an error reply.
-pub(crate) fn error(text: &[u8]) -> Vec<u8> {
+pub(crate) fn encode_error(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     Writer::new(&mut out, Protocol::Resp3).error_bytes(text);
     out
@@ -31,13 +30,12 @@ pub(crate) fn encode<'a>(
     let text_bytes = if let Value::String(text) = value { text.bytes().len() } else { 0 };
     let out = Vec::with_capacity(SHORT_REPLY_BYTES + text_bytes.min(size_max));
     let mut encoder = Encoder { meter, is_resp3, size_max, out };
-    encoder.value(value, 0)?;
+    encoder.encode_value(value, 0)?;
     Ok(encoder.out)
 }
 
-/// Converts a command's reply to a Lua value.
 pub(crate) fn decode<'a>(meter: &'a Meter<'a>, reply: &[u8], is_resp3: bool) -> Result<Value<'a>> {
-    Decoder { meter, is_resp3, reader: Reader::new(reply) }.value()
+    Decoder { meter, is_resp3, reader: Reader::new(reply) }.decode_value()
 }
 
 struct Encoder<'a> {
@@ -48,7 +46,7 @@ struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    fn value(&mut self, value: Value<'a>, depth: usize) -> Result<()> {
+    fn encode_value(&mut self, value: Value<'a>, depth: usize) -> Result<()> {
         let mut nested = Vec::new();
         match value {
             Value::Number(number) => self.writer().integer(number::to_i64(number)),
@@ -66,26 +64,26 @@ impl<'a> Encoder<'a> {
             _ => self.writer().null(),
         }
         self.check_size(0)?;
-        nested.into_iter().try_for_each(|value| self.value(value, depth + 1))
+        nested.into_iter().try_for_each(|value| self.encode_value(value, depth + 1))
     }
 
     /// Writes a table that represents a scalar, such as `{ok = "OK"}`. Returns false for any other table.
     fn maybe_scalar(&mut self, table: Table<'a>) -> Result<bool> {
         let meter = self.meter;
-        if let Value::String(text) = meter.field(table, "err")? {
+        if let Value::String(text) = meter.get_field(table, "err")? {
             let text = until_nul(text.bytes());
             self.check_size(text.len())?.writer().error_bytes(text);
-        } else if let Value::String(text) = meter.field(table, "ok")? {
+        } else if let Value::String(text) = meter.get_field(table, "ok")? {
             let text = until_nul(text.bytes());
             self.check_size(text.len())?.writer().simple_bytes(text);
-        } else if let Some(number) = number::as_number(meter.field(table, "double")?) {
+        } else if let Some(number) = number::as_number(meter.get_field(table, "double")?) {
             meter.charge(number::format_cost(number), 0)?;
             self.writer().double(&number::format_for_reply(number));
-        } else if let Value::String(text) = meter.field(table, "big_number")? {
+        } else if let Value::String(text) = meter.get_field(table, "big_number")? {
             self.check_size(text.bytes().len())?.writer().big_number(text.bytes());
-        } else if let Value::Table(verbatim) = meter.field(table, "verbatim_string")?
-            && let Value::String(format) = meter.field(verbatim, "format")?
-            && let Value::String(text) = meter.field(verbatim, "string")?
+        } else if let Value::Table(verbatim) = meter.get_field(table, "verbatim_string")?
+            && let Value::String(format) = meter.get_field(verbatim, "format")?
+            && let Value::String(text) = meter.get_field(verbatim, "string")?
         {
             let mut prefix = *b"   ";
             for (slot, &byte) in prefix.iter_mut().zip(format.bytes()) {
@@ -101,11 +99,11 @@ impl<'a> Encoder<'a> {
     /// Writes the header of a map, set or array, and returns the values to write after it.
     fn begin_aggregate(&mut self, table: Table<'a>) -> Result<Vec<Value<'a>>> {
         let mut values = Vec::new();
-        if let Value::Table(map) = self.meter.field(table, "map")? {
-            values.extend(self.meter.entries(map)?.into_iter().flat_map(<[Value; 2]>::from));
+        if let Value::Table(map) = self.meter.get_field(table, "map")? {
+            values.extend(self.meter.table_entries(map)?.into_iter().flat_map(<[Value; 2]>::from));
             self.writer().map(values.len() / 2);
-        } else if let Value::Table(set) = self.meter.field(table, "set")? {
-            values.extend(self.meter.entries(set)?.into_iter().map(|(member, _)| member));
+        } else if let Value::Table(set) = self.meter.get_field(table, "set")? {
+            values.extend(self.meter.table_entries(set)?.into_iter().map(|(member, _)| member));
             self.writer().set(values.len());
         } else {
             for value in table.array_elements() {
@@ -124,7 +122,7 @@ impl<'a> Encoder<'a> {
     /// Fails unless `more` bytes still fit. Also called before a text is written, so that a huge one is not copied.
     fn check_size(&mut self, more: usize) -> Result<&mut Self> {
         if self.out.len() + more > self.size_max {
-            return Err(Fault::ReplyTooLong(self.size_max));
+            return Err(Error::ReplyTooLong(self.size_max));
         }
         self.meter.charge_reply(more)?;
         Ok(self)
@@ -138,47 +136,48 @@ struct Decoder<'a, 'r> {
 }
 
 impl<'a, 'r> Decoder<'a, 'r> {
-    fn value(&mut self) -> Result<Value<'a>> {
+    fn decode_value(&mut self) -> Result<Value<'a>> {
         let (meter, is_resp3) = (self.meter, self.is_resp3);
-        match self.token()? {
+        match self.next_token()? {
             Token::Null | Token::NullArray if is_resp3 => Ok(Value::Nil),
             Token::Null | Token::NullArray => Ok(Value::Boolean(false)),
             Token::Bulk(bytes) => meter.new_string(bytes),
-            Token::Integer(number) => Ok(number::from_integer(number)),
-            Token::Simple(text) => meter.table_with("ok", meter.new_string(text)?),
+            Token::Integer(number) => Ok(number::integer_to_value(number)),
+            Token::Simple(text) => meter.new_table_with("ok", meter.new_string(text)?),
             Token::Error(text) => meter.error_reply(text),
             Token::Boolean(truth) if is_resp3 => Ok(Value::Boolean(truth)),
-            Token::Boolean(truth) => Ok(number::from_integer(truth.into())),
+            Token::Boolean(truth) => Ok(number::integer_to_value(truth.into())),
             Token::Double(text) | Token::BigNumber(text) if !is_resp3 => meter.new_string(text),
-            Token::Double(text) => {
-                meter.table_with("double", Value::Number(number::scan(text).ok_or(MALFORMED)?.0))
-            }
-            Token::BigNumber(text) => meter.table_with("big_number", meter.new_string(text)?),
-            Token::Verbatim(bytes) => self.verbatim(bytes),
+            Token::Double(text) => meter.new_table_with(
+                "double",
+                Value::Number(number::strtod(text).ok_or(MALFORMED_REPLY)?.0),
+            ),
+            Token::BigNumber(text) => meter.new_table_with("big_number", meter.new_string(text)?),
+            Token::Verbatim(bytes) => self.decode_verbatim(bytes),
             Token::Map(size) | Token::NestedMap(size) if is_resp3 => {
-                self.map_or_set("map", size, Self::value)
+                self.map_or_set("map", size, Self::decode_value)
             }
             Token::Set(size) if is_resp3 => {
                 self.map_or_set("set", size, |_| Ok(Value::Boolean(true)))
             }
-            Token::NestedMap(size) => self.array_of(size, |this, _| this.array(2)),
-            Token::Map(size) => self.array(2 * size),
-            Token::Pairs(size) if !is_resp3 => self.array_of(2 * size, Self::pair_element),
-            Token::Pairs(size) | Token::Array(size) | Token::Set(size) => self.array(size),
-            _ => Err(MALFORMED.into()),
+            Token::NestedMap(size) => self.decode_array_with(size, |this, _| this.decode_array(2)),
+            Token::Map(size) => self.decode_array(2 * size),
+            Token::Pairs(size) if !is_resp3 => self.decode_array_with(2 * size, Self::pair_element),
+            Token::Pairs(size) | Token::Array(size) | Token::Set(size) => self.decode_array(size),
+            _ => Err(MALFORMED_REPLY.into()),
         }
     }
 
-    fn array(&mut self, size: usize) -> Result<Value<'a>> {
-        self.array_of(size, |this, _| this.value())
+    fn decode_array(&mut self, size: usize) -> Result<Value<'a>> {
+        self.decode_array_with(size, |this, _| this.decode_value())
     }
 
-    fn array_of(
+    fn decode_array_with(
         &mut self,
         size: usize,
         element: fn(&mut Self, usize) -> Result<Value<'a>>,
     ) -> Result<Value<'a>> {
-        let table = self.meter.table()?;
+        let table = self.meter.new_table()?;
         for index in 1..=size {
             self.meter.set_element(table, index, element(self, index)?)?;
         }
@@ -188,9 +187,9 @@ impl<'a, 'r> Decoder<'a, 'r> {
     /// Decodes the next element of a flattened array of pairs, skipping each pair's array header.
     fn pair_element(&mut self, index: usize) -> Result<Value<'a>> {
         if index % 2 == 1 {
-            self.token()?;
+            self.next_token()?;
         }
-        self.value()
+        self.decode_value()
     }
 
     fn map_or_set(
@@ -199,26 +198,26 @@ impl<'a, 'r> Decoder<'a, 'r> {
         size: usize,
         value: fn(&mut Self) -> Result<Value<'a>>,
     ) -> Result<Value<'a>> {
-        let table = self.meter.table()?;
+        let table = self.meter.new_table()?;
         for _ in 0..size {
-            self.meter.set(table, self.value()?, value(self)?)?;
+            self.meter.set(table, self.decode_value()?, value(self)?)?;
         }
-        self.meter.table_with(tag, Value::Table(table))
+        self.meter.new_table_with(tag, Value::Table(table))
     }
 
-    fn verbatim(&self, bytes: &[u8]) -> Result<Value<'a>> {
+    fn decode_verbatim(&self, bytes: &[u8]) -> Result<Value<'a>> {
         let meter = self.meter;
-        let (format, text) = bytes.split_at_checked(4).ok_or(MALFORMED)?;
+        let (format, text) = bytes.split_at_checked(4).ok_or(MALFORMED_REPLY)?;
         if !self.is_resp3 {
             return meter.new_string(text);
         }
-        let table = meter.table()?;
+        let table = meter.new_table()?;
         meter.set(table, meter.new_string("string")?, meter.new_string(text)?)?;
         meter.set(table, meter.new_string("format")?, meter.new_string(&format[..3])?)?;
-        meter.table_with("verbatim_string", Value::Table(table))
+        meter.new_table_with("verbatim_string", Value::Table(table))
     }
 
-    fn token(&mut self) -> Result<Token<'r>> {
-        self.reader.token().map_err(|_| MALFORMED.into())
+    fn next_token(&mut self) -> Result<Token<'r>> {
+        self.reader.token().map_err(|_| MALFORMED_REPLY.into())
     }
 }

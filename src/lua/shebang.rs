@@ -21,7 +21,7 @@ pub struct Flags {
 impl Flags {
     /// Returns the flags that are set, as `FUNCTION LIST` shows them.
     pub fn names(mut self) -> Vec<&'static str> {
-        self.fields().into_iter().filter(|(_, is_set)| **is_set).map(|(name, _)| name).collect()
+        self.named_mut().into_iter().filter(|(_, is_set)| **is_set).map(|(name, _)| name).collect()
     }
 
     pub(crate) fn declared() -> Self {
@@ -30,11 +30,11 @@ impl Flags {
 
     /// Sets the flag called `name`. Returns `None` if the name is unknown.
     pub(crate) fn set(&mut self, name: &[u8]) -> Option<()> {
-        *self.fields().into_iter().find(|(known, _)| known.as_bytes() == name)?.1 = true;
+        *self.named_mut().into_iter().find(|(known, _)| known.as_bytes() == name)?.1 = true;
         Some(())
     }
 
-    const fn fields(&mut self) -> [(&'static str, &mut bool); 5] {
+    const fn named_mut(&mut self) -> [(&'static str, &mut bool); 5] {
         [
             ("no-writes", &mut self.no_writes),
             ("allow-oom", &mut self.allow_oom),
@@ -105,7 +105,7 @@ pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
 }
 
 /// Returns the code after the shebang. The line feed stays, so that line numbers are right.
-pub(crate) fn body(source: &[u8]) -> &[u8] {
+pub(crate) fn strip_shebang(source: &[u8]) -> &[u8] {
     if source.starts_with(b"#!") { &source[line_end(source).unwrap_or(0)..] } else { source }
 }
 

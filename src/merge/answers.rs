@@ -109,7 +109,7 @@ impl Merge {
             frontier: lane.complete_upto_time(),
             lag: Micros(wanted.0.saturating_sub(lane.complete_upto_time().0)),
             waiting: lane.queue_len(),
-            skew_us: lane.skew(),
+            skew_us: lane.clock_skew(),
         })
     }
 }

@@ -14,8 +14,9 @@ use sunstar_base::NodeId;
 pub struct Connectivity<'a, F> {
     /// The group's voters.
     pub voters: &'a [NodeId],
-    /// The nodes that a voter does not reach; `None` if this replica does not hear from that voter. A replica lists a node
-    /// for itself only after an election timeout, by when the others would have reported it too if it were down.
+    /// Returns the nodes that a voter cannot reach, or `None` if this replica has no report from that voter. The local
+    /// list includes a node only after an election timeout, by when other voters would also have reported it if it were
+    /// down.
     pub missed_by: F,
 }
 
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     /// Returns the final leader of each voter's lane, given the `broken` links. Voters are numbered from 0.
-    fn leaders(count: u64, broken: &[(u64, u64)]) -> Vec<u64> {
+    fn final_leaders(count: u64, broken: &[(u64, u64)]) -> Vec<u64> {
         let voters: Vec<_> = (0..count).map(NodeId).collect();
         let is_cut = |a: NodeId, b: NodeId| broken.contains(&(a.0.min(b.0), a.0.max(b.0)));
         let missed =
@@ -63,10 +64,10 @@ mod tests {
 
     #[test]
     fn broken_links_move_leaders_but_a_dead_node_does_not() {
-        assert_eq!(leaders(3, &[]), [0, 1, 2]);
-        assert_eq!(leaders(3, &[(0, 2), (1, 2)]), [0, 1, 2]);
-        assert_eq!(leaders(3, &[(0, 2)]), [1, 1, 1]);
-        assert_eq!(leaders(5, &[(0, 1)]), [2, 2, 2, 3, 4]);
-        assert_eq!(leaders(5, &[(0, 1), (2, 3), (0, 4)]), [1; 5]);
+        assert_eq!(final_leaders(3, &[]), [0, 1, 2]);
+        assert_eq!(final_leaders(3, &[(0, 2), (1, 2)]), [0, 1, 2]);
+        assert_eq!(final_leaders(3, &[(0, 2)]), [1, 1, 1]);
+        assert_eq!(final_leaders(5, &[(0, 1)]), [2, 2, 2, 3, 4]);
+        assert_eq!(final_leaders(5, &[(0, 1), (2, 3), (0, 4)]), [1; 5]);
     }
 }

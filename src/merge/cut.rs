@@ -83,7 +83,7 @@ impl Cut {
         out
     }
 
-    /// Decodes a cut from a snapshot header.
+    /// Decodes a merge position from a snapshot header.
     ///
     /// # Errors
     /// If the bytes are malformed.

@@ -2,8 +2,7 @@
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
 
-/// The approximate memory overhead of an entry beyond its contents.
-const OVERHEAD_BYTES: usize = 64;
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// An entry of a lane's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +54,7 @@ impl Entry {
             Content::Commands(bytes) | Content::Configuration(bytes) => bytes.len(),
             Content::Nothing | Content::AddLane(_) | Content::RemoveLane(_) => 0,
         };
-        contents + OVERHEAD_BYTES
+        contents + ENTRY_OVERHEAD_BYTES
     }
 
     /// Whether the entry may add or remove a lane.

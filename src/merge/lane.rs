@@ -18,7 +18,7 @@ pub(super) struct Lane {
     pub point: Point,
     /// The last entry known here to be committed.
     last_index: Index,
-    /// The timestamp of the last committed entry, or of `point`. Increases with every entry.
+    /// The timestamp of the last committed entry, or of the lane's merge position. Increases with every entry.
     committed_stamp: WallTime,
     /// The highest timestamp ever in the local log of the lane, committed or not. Does not decrease on truncation,
     /// which at worst causes a needless empty entry.
@@ -33,7 +33,7 @@ pub(super) struct Lane {
 #[derive(Debug)]
 pub(super) struct QueuedEntry {
     pub entry: Entry,
-    /// Since when.
+    /// The time at which the entry was queued.
     pub since: WallTime,
 }
 
@@ -82,7 +82,7 @@ impl Lane {
     }
 
     /// Returns how many microseconds the leader's clock was ahead of the local one at its last message.
-    pub(super) fn skew(&self) -> Option<i64> {
+    pub(super) fn clock_skew(&self) -> Option<i64> {
         let (theirs, ours) = self.clock_sample?;
         Some(theirs.0.wrapping_sub(ours.0).cast_signed())
     }
@@ -106,7 +106,6 @@ impl Lane {
         cost
     }
 
-    /// Returns the lane's next entry to merge.
     pub(super) fn peek(&self) -> Option<&QueuedEntry> {
         self.queue.front()
     }
@@ -146,7 +145,6 @@ impl Lane {
         entries.take_while(move |entry| entry.timestamp <= timestamp)
     }
 
-    /// Returns the memory used by the queued entries, in bytes.
     pub(super) fn queued_bytes(&self) -> usize {
         self.queue.iter().map(|waiting| waiting.entry.cost()).sum()
     }

@@ -237,7 +237,7 @@ impl Merge {
     fn add_lane(&mut self, id: GroupId, since: WallTime) {
         self.lanes.entry(id).or_default().activate(since);
         self.newest_lane = id;
-        // Pending lanes with a lower id can no longer be added.
+        // Drop the inactive lanes with a lower id, because lanes can be added only in increasing id order.
         self.lanes.retain(|other, lane| lane.takes_part || *other > id);
         self.count_backlog();
     }

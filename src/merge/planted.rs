@@ -5,7 +5,7 @@ sunstar_base::planted_bugs! {
     FrontierFromUncommitted,
     /// A leader's clock reading advances the timestamp up to which its lane is merged.
     FrontierFromPromise,
-    /// A write without a result is answered as soon as its lane has committed it.
+    /// A write whose reply needs no state is acknowledged once committed, before its merged position is final.
     AnsweredWhenCommitted,
     /// Entries with equal timestamps are ordered by local arrival time.
     TieBrokenByArrival,

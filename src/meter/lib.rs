@@ -29,7 +29,7 @@ pub const YIELD_CHUNK_BYTES: usize = 64 << 10;
 /// The current call's per-command limits and charging rules. They are thread-local, because the code that does the work
 /// has no access to the call.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy {
+pub struct MeterPolicy {
     /// The maximum number of elements that one command may process.
     pub elements_max: usize,
     /// The maximum total size of the elements that one command may process.
@@ -38,7 +38,7 @@ pub struct Policy {
     pub counts_surcharges: bool,
 }
 
-impl Policy {
+impl MeterPolicy {
     /// The policy for work that must never be rejected.
     pub const UNLIMITED: Self =
         Self { elements_max: usize::MAX, bytes_max: usize::MAX, counts_surcharges: false };
@@ -47,16 +47,14 @@ impl Policy {
 struct Meter {
     /// The total instructions counted on this thread so far. Never decreases.
     total_work: Cell<u64>,
-    /// The value of `spent` at which the current time slice ends.
+    /// The value of `total_work` at which the current time slice ends.
     work_at_slice_end: Cell<u64>,
-    /// The baseline such that `spent - call_start` is the work charged to the current call.
+    /// The baseline that is subtracted from `total_work` to get the work charged to the current call.
     work_at_call_start: Cell<u64>,
-    /// The instruction limit of the current call.
     work_max: Cell<u64>,
-    policy: Cell<&'static Policy>,
+    policy: Cell<&'static MeterPolicy>,
     /// The extra bytes that the current call has produced by unpacking stored data.
     unpacked_bytes: Cell<usize>,
-    /// Whether the running task is being cancelled.
     is_cancelled: Cell<bool>,
 }
 
@@ -67,7 +65,7 @@ thread_local! {
             work_at_slice_end: Cell::new(u64::MAX),
             work_at_call_start: Cell::new(0),
             work_max: Cell::new(u64::MAX),
-            policy: Cell::new(&Policy::UNLIMITED),
+            policy: Cell::new(&MeterPolicy::UNLIMITED),
             unpacked_bytes: Cell::new(0),
             is_cancelled: Cell::new(false),
         }
@@ -97,13 +95,13 @@ pub fn begin_call(work_max: u64) {
 
 /// Sets the metering policy of the current call.
 #[inline]
-pub fn set_policy(terms: &'static Policy) {
+pub fn set_policy(terms: &'static MeterPolicy) {
     METER.with(|meter| meter.policy.set(terms));
 }
 
 /// Returns the metering policy of the current call.
 #[inline]
-pub fn policy() -> &'static Policy {
+pub fn policy() -> &'static MeterPolicy {
     METER.with(|meter| meter.policy.get())
 }
 
@@ -126,7 +124,7 @@ pub fn unpacked_bytes() -> usize {
 
 /// Returns the total instructions counted on this thread, including those not charged to any call.
 #[inline]
-pub fn total_used() -> u64 {
+pub fn total_work_used() -> u64 {
     METER.with(|meter| meter.total_work.get())
 }
 

@@ -11,7 +11,6 @@ use crate::{METER, policy, unpacked_bytes, used};
 /// A task's stack size. The deepest script needs 1.3 MiB unoptimised, and untouched pages take no memory.
 const STACK_BYTES: usize = 4 << 20;
 
-/// The maximum number of unused coroutine stacks that a thread keeps for reuse.
 const SPARE_STACKS_MAX: usize = 32;
 
 scoped_thread_local!(

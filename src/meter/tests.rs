@@ -4,7 +4,7 @@ use std::rc::Rc;
 use super::*;
 
 /// Charges 10 instructions at a time until the limit is exceeded, and returns the total.
-fn exhaust(work_max: u64) -> u64 {
+fn exhaust_work_limit(work_max: u64) -> u64 {
     begin_call(work_max);
     while !is_exhausted() {
         charge(10);
@@ -16,14 +16,15 @@ fn exhaust(work_max: u64) -> u64 {
 #[test]
 fn interleaved_calls_stop_where_they_would_alone() {
     begin_slice(50);
-    let mut running = vec![Task::start(|| exhaust(1_000)), Task::start(|| exhaust(3_000))];
+    let mut running =
+        vec![Task::start(|| exhaust_work_limit(1_000)), Task::start(|| exhaust_work_limit(3_000))];
     let (mut results, mut pauses) = (Vec::new(), 0);
     while !running.is_empty() {
         match running.remove(0) {
             Progress::Done(used) => results.push(used),
             Progress::Suspended(task) => {
                 pauses += 1;
-                assert_eq!(exhaust(25), 30, "work outside a task is never suspended");
+                assert_eq!(exhaust_work_limit(25), 30, "work outside a task is never suspended");
                 begin_slice(50);
                 running.push(task.resume());
             }
@@ -38,11 +39,11 @@ fn a_dropped_task_ends_and_frees_what_it_owns() {
     let owned = Rc::new(());
     let held = owned.clone();
     begin_slice(50);
-    let progress = Task::start(move || (exhaust(u64::MAX), held));
+    let progress = Task::start(move || (exhaust_work_limit(u64::MAX), held));
     assert!(matches!(&progress, Progress::Suspended(task) if task.call_work_used() > 0));
     drop(progress);
     assert_eq!(Rc::strong_count(&owned), 1);
-    assert_eq!(exhaust(25), 30);
+    assert_eq!(exhaust_work_limit(25), 30);
 }
 
 #[test]

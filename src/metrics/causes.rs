@@ -12,7 +12,7 @@ use crate::digest::Problem;
 use crate::rules::{self, short_list};
 
 /// The pseudo-rule for problems that `ctl health` detects itself: an unresponsive or unready node or shard master.
-pub const SYMPTOM: &str = "symptom";
+pub const SYMPTOM_RULE: &str = "symptom";
 
 /// A health rule that is a root cause, and the rules whose problems it explains.
 struct RootCause {
@@ -28,12 +28,12 @@ const ROOT_CAUSES: &[RootCause] = &[
     RootCause {
         cause: "node_refused",
         local_effects: &["node_down", "replica_down", "replica_in_doubt"],
-        global_effects: &["awaiting_members", "no_leader", SYMPTOM],
+        global_effects: &["awaiting_members", "no_leader", SYMPTOM_RULE],
     },
     RootCause {
         cause: "awaiting_members",
         local_effects: &["node_down", "replica_down"],
-        global_effects: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM],
+        global_effects: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM_RULE],
     },
     RootCause {
         cause: "majority_down",
@@ -44,18 +44,18 @@ const ROOT_CAUSES: &[RootCause] = &[
             "lane_lagging",
             "move_stalled",
             "slot_held",
-            SYMPTOM,
+            SYMPTOM_RULE,
         ],
     },
     RootCause {
         cause: "node_down",
         local_effects: &["replica_down"],
-        global_effects: &["no_leader", SYMPTOM],
+        global_effects: &["no_leader", SYMPTOM_RULE],
     },
     RootCause { cause: "drained_node_down", local_effects: &["replica_down"], global_effects: &[] },
     RootCause { cause: "catching_up", local_effects: &["replica_lagging"], global_effects: &[] },
     RootCause { cause: "disk_stalled", local_effects: &["replica_lagging"], global_effects: &[] },
-    RootCause { cause: "no_leader", local_effects: &[], global_effects: &[SYMPTOM] },
+    RootCause { cause: "no_leader", local_effects: &[], global_effects: &[SYMPTOM_RULE] },
 ];
 
 /// Returns one summary for each cause, the most urgent first, and sets each problem's `cause` to its summary's rule.
@@ -69,7 +69,8 @@ pub fn group_by_cause(problems: &mut [Problem]) -> Vec<Problem> {
     let mut causes: Vec<&str> = problems.iter().map(|it| it.cause.as_str()).collect();
     causes.cold_sort();
     causes.dedup();
-    let mut summaries: Vec<_> = causes.into_iter().map(|it| summary(it, problems)).collect();
+    let mut summaries: Vec<_> =
+        causes.into_iter().map(|it| summarize_cause(it, problems)).collect();
     let position = |problem: &Problem| rules::all().position(|it| it.name == problem.rule);
     summaries.cold_sort_by_key(|summary| (Reverse(summary.severity), position(summary)));
     summaries
@@ -95,7 +96,7 @@ impl RootCause {
     }
 }
 
-fn summary(cause: &str, problems: &[Problem]) -> Problem {
+fn summarize_cause(cause: &str, problems: &[Problem]) -> Problem {
     let all = || problems.iter().filter(|it| it.cause == cause);
     let of_rule =
         |rule: &str| merge_problems(&all().filter(|it| it.rule == rule).collect::<Vec<_>>());
@@ -158,7 +159,10 @@ mod tests {
     fn root_causes_refer_to_existing_rules() {
         for it in ROOT_CAUSES {
             for &name in [&[it.cause], it.local_effects, it.global_effects].into_iter().flatten() {
-                assert!(name == SYMPTOM || rules::all().any(|rule| rule.name == name), "{name}");
+                assert!(
+                    name == SYMPTOM_RULE || rules::all().any(|rule| rule.name == name),
+                    "{name}"
+                );
             }
         }
     }

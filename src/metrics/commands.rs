@@ -16,7 +16,6 @@ const RETRY_OUTCOMES: &[&str] =
 /// Redis errors that only redirect.
 const REDIRECTS: &[&str] = &["MOVED", "ASK"];
 
-/// Statistics of the commands that a node has answered.
 #[derive(Debug, Default)]
 pub(crate) struct CommandStats {
     /// Command counts by protocol, command and outcome.

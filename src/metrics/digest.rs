@@ -185,7 +185,7 @@ impl Digest {
             load: NodeStats {
                 version: report.version.to_owned(),
                 uptime_s: report.uptime_s,
-                volume: span.to.host.volume,
+                volume: span.to.host.disk_space,
                 cores: report.cores.iter().map(core).collect(),
                 cross_group: CrossGroupLoad::from_span(span),
                 redis_listeners: Some(redis_listeners.to_vec()),
@@ -212,15 +212,15 @@ impl Digest {
 
 impl CrossGroupLoad {
     fn from_span(span: &SampleSpan<'_>) -> Option<Self> {
-        let transactions = |it: &Sample| it.report.sum(|core| core.meters.cross_group.committed);
-        let conflicts = |it: &Sample| it.report.sum(|core| core.meters.cross_group.conflicts);
-        let ages = span.to.report.cores.iter().map(|core| core.meters.cross_group.oldest_hold_ms);
+        let transactions = |it: &Sample| it.report.sum(|core| core.meters.txn_stats.committed);
+        let conflicts = |it: &Sample| it.report.sum(|core| core.meters.txn_stats.conflicts);
+        let ages = span.to.report.cores.iter().map(|core| core.meters.txn_stats.oldest_hold_ms);
         let load = Self {
             transactions: transactions(span.to),
             conflicts: conflicts(span.to),
-            transactions_per_s: span.per_second(span.delta(transactions)),
-            conflicts_per_s: span.per_second(span.delta(conflicts)),
-            held_slots: span.to.report.sum(|core| core.meters.cross_group.held_slots),
+            transactions_per_s: span.per_second(span.increase(transactions)),
+            conflicts_per_s: span.per_second(span.increase(conflicts)),
+            held_slots: span.to.report.sum(|core| core.meters.txn_stats.held_slots),
             oldest_hold_ms: ages.max().unwrap_or(0),
         };
         (load != Self::default()).then_some(load)
@@ -253,11 +253,11 @@ pub(crate) fn rates_of(span: &SampleSpan<'_>) -> Rates {
     let (durations, micros) =
         (span.command_durations(), |it: Option<Micros>| it.map_or(0, |it| it.0));
     [
-        span.per_second(span.delta(|it| it.commands.count())),
-        span.per_second(span.delta(|it| it.commands.error_count())),
+        span.per_second(span.increase(|it| it.commands.count())),
+        span.per_second(span.increase(|it| it.commands.error_count())),
         micros(durations.percentile(50)),
         micros(durations.percentile(99)),
-        micros(span.log_writes().percentile(99)),
+        micros(span.log_write_times().percentile(99)),
         span.to.report.cores.iter().map(|core| span.busy_percent(core)).max().unwrap_or(0),
     ]
 }

@@ -112,25 +112,25 @@ fn encode_value(encoder: &mut MetricEncoder<'_>, kind: MetricType, value: &Value
             encoder.encode_counter::<NoLabelSet, _, u64>(count, None)
         }
         (Value::Micros(micros), MetricType::Counter) => {
-            encoder.encode_counter::<NoLabelSet, _, u64>(&seconds(*micros), None)
+            encoder.encode_counter::<NoLabelSet, _, u64>(&micros_to_seconds(*micros), None)
         }
         // The library fails on a gauge above the largest `i64`, which an unlimited setting may be.
         (Value::Integer(count), _) => {
             encoder.encode_gauge(&i64::try_from(*count).unwrap_or(i64::MAX))
         }
-        (Value::Micros(micros), _) => encoder.encode_gauge(&seconds(*micros)),
+        (Value::Micros(micros), _) => encoder.encode_gauge(&micros_to_seconds(*micros)),
         (Value::Durations(durations), _) => {
             let buckets = durations.buckets().map(|(end, count)| {
-                (end.map_or(f64::INFINITY, |end| seconds(end.0.cast_signed())), count)
+                (end.map_or(f64::INFINITY, |end| micros_to_seconds(end.0.cast_signed())), count)
             });
             let (sum, buckets) =
-                (seconds(durations.sum.0.cast_signed()), buckets.collect::<Vec<_>>());
+                (micros_to_seconds(durations.sum.0.cast_signed()), buckets.collect::<Vec<_>>());
             encoder.encode_histogram::<NoLabelSet>(sum, durations.count(), &buckets, None)
         }
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "Prometheus stores doubles")]
-fn seconds(micros: i64) -> f64 {
+fn micros_to_seconds(micros: i64) -> f64 {
     micros as f64 / 1e6
 }

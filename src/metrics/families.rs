@@ -11,7 +11,6 @@ use crate::report::{CoreReport, PeerReport};
 use crate::sample::Sample;
 use crate::supervision::backup_age_s;
 
-/// One metric with all its series.
 pub(crate) struct MetricFamily {
     /// The metric's name, without a counter's `_total` suffix.
     pub name: &'static str,
@@ -78,12 +77,12 @@ const NODE_METRICS: &[MetricFamily] = &[
     gauge(
         "sunstar_disk_size_bytes",
         "Size of the data directory's file system",
-        Node(|it| it.host.volume.map(|volume| volume.size).into()),
+        Node(|it| it.host.disk_space.map(|volume| volume.size).into()),
     ),
     gauge(
         "sunstar_disk_available_bytes",
         "Free space on the data directory's file system",
-        Node(|it| it.host.volume.map(|volume| volume.available).into()),
+        Node(|it| it.host.disk_space.map(|volume| volume.available).into()),
     ),
     gauge(
         "sunstar_backup_age_seconds",
@@ -114,12 +113,12 @@ const COMMAND_METRICS: &[MetricFamily] = &[
     counter(
         "sunstar_commands",
         "Commands answered to clients of this node",
-        Labelled(&["protocol", "command", "outcome"], outcomes),
+        Labelled(&["protocol", "command", "outcome"], outcome_series),
     ),
     histogram(
         "sunstar_command_duration_seconds",
         "Time from the arrival of an accepted command to its reply",
-        Labelled(&["protocol", "command"], durations),
+        Labelled(&["protocol", "command"], duration_series),
     ),
     counter(
         "sunstar_command_errors",
@@ -149,27 +148,27 @@ const COMMAND_METRICS: &[MetricFamily] = &[
     counter(
         "sunstar_cross_group_transactions",
         "Transactions across groups that this node has led to their end",
-        Sum(|it| it.meters.cross_group.committed),
+        Sum(|it| it.meters.txn_stats.committed),
     ),
     counter(
         "sunstar_cross_group_reads",
         "Reads of several groups that needed no hold",
-        Sum(|it| it.meters.cross_group.reads),
+        Sum(|it| it.meters.txn_stats.reads),
     ),
     counter(
         "sunstar_cross_group_conflicts",
         "Times that such a transaction met a lock, or was taken for abandoned",
-        Sum(|it| it.meters.cross_group.conflicts),
+        Sum(|it| it.meters.txn_stats.conflicts),
     ),
     counter(
         "sunstar_cross_group_resolved",
         "Times that this node has finished one that was abandoned or in doubt",
-        Sum(|it| it.meters.cross_group.resolved),
+        Sum(|it| it.meters.txn_stats.resolved_abandoned),
     ),
     gauge(
         "sunstar_cross_group_held_slots",
         "Slots that keep the record of a prepared transaction, in the groups that this node leads",
-        Sum(|it| it.meters.cross_group.held_slots),
+        Sum(|it| it.meters.txn_stats.held_slots),
     ),
     gauge(
         "sunstar_cross_group_oldest_hold_seconds",
@@ -359,7 +358,7 @@ const CORE_METRICS: &[MetricFamily] = &[
     histogram(
         "sunstar_core_log_write_duration_seconds",
         "Time until a log write is durable",
-        Core(|it| it.meters.log_writes.into()),
+        Core(|it| it.meters.log_write_times.into()),
     ),
     counter(
         "sunstar_core_log_segment_wait_seconds",
@@ -477,7 +476,7 @@ const fn histogram(name: &'static str, help: &'static str, source: MetricSource)
 }
 
 fn forecast_series(sample: &Sample) -> Vec<Series> {
-    let figures = sample.report.keys.forecast.into_iter().flat_map(|it| it.percentages());
+    let figures = sample.report.keys.forecast.into_iter().flat_map(|it| it.named_percentages());
     figures.map(|(name, percent)| (vec![name.to_owned()], u64::from(percent).into())).collect()
 }
 
@@ -486,14 +485,14 @@ fn build_info(Sample { report, .. }: &Sample) -> Vec<Series> {
     vec![(labels, Value::Integer(1))]
 }
 
-fn outcomes(sample: &Sample) -> Vec<Series> {
+fn outcome_series(sample: &Sample) -> Vec<Series> {
     let series = sample.commands.outcomes.iter().map(|((protocol, command, outcome), &count)| {
         (vec![(*protocol).to_owned(), command.clone(), outcome.clone()], count.into())
     });
     series.collect()
 }
 
-fn durations(sample: &Sample) -> Vec<Series> {
+fn duration_series(sample: &Sample) -> Vec<Series> {
     let series = sample.commands.durations.iter().map(|((protocol, command), &durations)| {
         (vec![(*protocol).to_owned(), command.clone()], durations.into())
     });
@@ -502,7 +501,7 @@ fn durations(sample: &Sample) -> Vec<Series> {
 
 fn oldest_prepare_age(sample: &Sample) -> Value {
     let oldest_ms =
-        sample.report.cores.iter().map(|core| core.meters.cross_group.oldest_hold_ms).max();
+        sample.report.cores.iter().map(|core| core.meters.txn_stats.oldest_hold_ms).max();
     Value::Micros((oldest_ms.unwrap_or(0) * 1_000).cast_signed())
 }
 

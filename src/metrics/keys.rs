@@ -43,7 +43,7 @@ impl KeysReport {
 pub(crate) fn node_load(span: &SampleSpan<'_>) -> NodeLoad {
     let rate = |count| u32::try_from(span.per_second(count)).unwrap_or(u32::MAX);
     let core = |core| {
-        let of = |counter: fn(&CoreReport) -> u64| rate(span.core_growth(core, counter));
+        let of = |counter: fn(&CoreReport) -> u64| rate(span.core_increase(core, counter));
         CoreLoad {
             cpu: of(|it| it.meters.busy_time.0),
             queued: of(|it| it.meters.run_queue_time.0),
@@ -57,12 +57,12 @@ pub(crate) fn node_load(span: &SampleSpan<'_>) -> NodeLoad {
     };
     let Sample { report, host, .. } = span.to;
     let allowed = host.cpu_quota.map_or(u64::MAX, |cpus| cpus as u64 * span.length.0);
-    let unused = allowed.saturating_sub(span.delta(|it| it.host.cpu_time.0));
-    let idle = span.delta(|it| it.host.idle_time.0).min(unused);
+    let unused = allowed.saturating_sub(span.increase(|it| it.host.cpu_time.0));
+    let idle = span.increase(|it| it.host.idle_time.0).min(unused);
     NodeLoad {
         cores: report.cores.iter().map(core).collect(),
         machine: host.machine_id,
-        spare_cpu: rate(idle + span.delta(|it| it.report.sum(|core| core.meters.poll_time.0))),
-        pipelined: rate(span.delta(|it| it.report.sum(|core| core.meters.cross_group.pipelined))),
+        spare_cpu: rate(idle + span.increase(|it| it.report.sum(|core| core.meters.poll_time.0))),
+        pipelined: rate(span.increase(|it| it.report.sum(|core| core.meters.txn_stats.pipelined))),
     }
 }

@@ -33,12 +33,12 @@ pub struct Monitor {
     redis_listeners: Vec<RedisListener>,
     last_sample: Option<(Time, Arc<Sample>)>,
     /// Earlier samples within the window, oldest first.
-    window: VecDeque<(Time, Arc<Sample>)>,
+    recent_samples: VecDeque<(Time, Arc<Sample>)>,
     /// The current violations of each health rule, by subject.
     findings: BTreeMap<&'static str, BTreeMap<String, ActiveFinding>>,
     /// The health summary of the latest sample, without problems or history.
     digest: Digest,
-    averages: CommandRates,
+    command_rates: CommandRates,
     history: VecDeque<(u64, Rates)>,
     events: VecDeque<Event>,
 }
@@ -49,21 +49,22 @@ struct ActiveFinding {
     first_seen: Time,
     /// The number of consecutive samples with this finding. Grace periods count samples, so they do not elapse while
     /// the process is paused.
-    samples: u64,
+    sample_count: u64,
 }
 
 impl Monitor {
     /// Creates a monitor without any samples.
     pub fn new(node: NodeId) -> Self {
-        let (last_sample, window, findings, digest, averages, history, events) = Default::default();
+        let (last_sample, recent_samples, findings, digest, command_rates, history, events) =
+            Default::default();
         Self {
             node,
             redis_listeners: Vec::new(),
             last_sample,
-            window,
+            recent_samples,
             findings,
             digest,
-            averages,
+            command_rates,
             history,
             events,
         }
@@ -81,7 +82,7 @@ impl Monitor {
         if let Some(sample) = sample {
             self.record_sample(now, wall, sample);
         } else {
-            self.update(now, &rules::CORE_UNRESPONSIVE, vec![rules::stalled_core(self.node)]);
+            self.record(now, &rules::CORE_UNRESPONSIVE, vec![rules::stalled_core(self.node)]);
         }
         let mut digest = Digest {
             at_ms: now.0 / 1_000,
@@ -101,7 +102,7 @@ impl Monitor {
     }
 
     /// Returns the node state to report to the shard master, if the cluster version supports that.
-    pub fn state(&self) -> Option<NodeState> {
+    pub fn node_state(&self) -> Option<NodeState> {
         let report = &self.last_sample.as_ref()?.1.report;
         // A node without replicas does not know the cluster version, so assume the newest.
         let version = report.cluster_version().map_or(ClusterVersion::NEWEST, ClusterVersion);
@@ -110,14 +111,14 @@ impl Monitor {
 
     fn record_sample(&mut self, now: Time, wall_time: WallTime, mut sample: Sample) {
         let cores =
-            sample.report.cores.iter_mut().map(|core| std::mem::take(&mut core.meters.usage));
+            sample.report.cores.iter_mut().map(|core| std::mem::take(&mut core.meters.slot_usage));
         let (cores, sample): (Vec<_>, _) = (cores.collect(), &Arc::new(sample));
-        self.window.retain(|(at, _)| now.since(*at) <= LOOKBACK_WINDOW);
-        if self.window.back().is_none_or(|(at, _)| now.since(*at) >= LOOKBACK_STEP) {
-            self.window.push_back((now, sample.clone()));
+        self.recent_samples.retain(|(at, _)| now.since(*at) <= LOOKBACK_WINDOW);
+        if self.recent_samples.back().is_none_or(|(at, _)| now.since(*at) >= LOOKBACK_STEP) {
+            self.recent_samples.push_back((now, sample.clone()));
         }
         let (oldest, last) =
-            (self.window[0].clone(), self.last_sample.replace((now, sample.clone())));
+            (self.recent_samples[0].clone(), self.last_sample.replace((now, sample.clone())));
         let [last_interval, last_minute] = [last.as_ref().unwrap_or(&oldest), &oldest]
             .map(|(at, from)| SampleSpan { from, to: sample, length: now.since(*at) });
         if last.is_none() {
@@ -132,7 +133,7 @@ impl Monitor {
         self.digest = Digest::from_span(
             &last_interval,
             &self.redis_listeners,
-            self.averages.update(&cores, last_interval.length),
+            self.command_rates.update(&cores, last_interval.length),
         );
         let facts = RuleInput {
             node: self.node,
@@ -142,7 +143,7 @@ impl Monitor {
             last_minute,
         };
         for rule in rules::all() {
-            self.update(now, rule, rule.apply(&facts));
+            self.record(now, rule, rule.apply(&facts));
         }
     }
 
@@ -175,23 +176,23 @@ impl Monitor {
     }
 
     /// Replaces the findings of `rule`, and records events for problems that began or ended.
-    fn update(&mut self, now: Time, rule: &'static Rule, findings: Vec<Finding>) {
+    fn record(&mut self, now: Time, rule: &'static Rule, findings: Vec<Finding>) {
         let mut before = self.findings.remove(rule.name).unwrap_or_default();
         let mut after = BTreeMap::new();
         for Finding { subject, message, .. } in findings {
             let (first_seen, samples) =
-                before.remove(&subject).map_or((now, 0), |it| (it.first_seen, it.samples));
+                before.remove(&subject).map_or((now, 0), |it| (it.first_seen, it.sample_count));
             after.entry(subject).or_insert(ActiveFinding {
                 message,
                 first_seen,
-                samples: samples + 1,
+                sample_count: samples + 1,
             });
         }
         let needed = samples_needed(rule);
-        if let Some(text) = summary(after.values().filter(|it| it.samples == needed)) {
+        if let Some(text) = summarize(after.values().filter(|it| it.sample_count == needed)) {
             self.log_event(now, rule.severity, text);
         }
-        if let Some(text) = summary(before.values().filter(|it| it.samples >= needed)) {
+        if let Some(text) = summarize(before.values().filter(|it| it.sample_count >= needed)) {
             self.log_event(now, Severity::Notice, format!("resolved: {text}"));
         }
         self.findings.insert(rule.name, after);
@@ -199,7 +200,7 @@ impl Monitor {
 
     fn list_problems(&self, now: Time, rule: &Rule, digest: &mut Digest) {
         let open = self.findings.get(rule.name).into_iter().flatten();
-        let lasting = open.filter(|(_, it)| it.samples >= samples_needed(rule));
+        let lasting = open.filter(|(_, it)| it.sample_count >= samples_needed(rule));
         if let count @ 1.. = lasting.clone().count() {
             digest.problem_counts.insert(rule.name.to_owned(), count);
         }
@@ -219,7 +220,7 @@ const fn samples_needed(rule: &Rule) -> u64 {
     Micros::from_secs(rule.grace_s).0 / SAMPLE_INTERVAL.0 + 1
 }
 
-fn summary<'a>(mut findings: impl Iterator<Item = &'a ActiveFinding>) -> Option<String> {
+fn summarize<'a>(mut findings: impl Iterator<Item = &'a ActiveFinding>) -> Option<String> {
     let first = &findings.next()?.message;
     Some(match findings.count() {
         0 => first.clone(),

@@ -93,9 +93,8 @@ struct GroupRow {
     led: Option<LeaderReport>,
 }
 
-/// One node's liveness and decoded health summary.
 struct Summary {
-    up: bool,
+    is_up: bool,
     /// The node's last health summary. If the node is down, only its history and events are valid.
     digest: Option<Digest>,
 }
@@ -108,7 +107,7 @@ impl ClusterHealth {
         let (parts, at_ms) = (self.decode_summaries(), self.wall_time.0 / 1_000);
         let (mut problems, abridged) = self.problems(&parts);
         let down: Vec<_> =
-            parts.iter().filter(|(_, part)| !part.up).map(|(&node, _)| node).collect();
+            parts.iter().filter(|(_, part)| !part.is_up).map(|(&node, _)| node).collect();
         Overview {
             node: self.node,
             cluster: format!("{:016x}", self.cluster.0),
@@ -135,8 +134,8 @@ impl ClusterHealth {
             slots: self.map.ranges(),
             in_transit: migrating_slots(&parts),
             unserved: self.unserved_slots(&parts, &down),
-            history: history(&parts, at_ms),
-            events: events(&parts, self.plan_status.as_deref()),
+            history: merge_rate_history(&parts, at_ms),
+            events: merge_events(&parts, self.plan_status.as_deref()),
         }
     }
 
@@ -159,14 +158,17 @@ impl ClusterHealth {
         let peers = self.peers.iter().map(|(peer, bytes)| {
             let digest = bytes.as_ref().and_then(|it| serde_json::from_slice::<Digest>(it).ok());
             let ahead_ms = peer.clock.map_or(0, |clock| clock.ahead_us / 1_000);
-            (peer.node, Summary { up: peer.up, digest: digest.map(|it| it.shift_times(-ahead_ms)) })
+            (
+                peer.node,
+                Summary { is_up: peer.up, digest: digest.map(|it| it.shift_times(-ahead_ms)) },
+            )
         });
-        let own = Summary { up: true, digest: Some(Digest::clone(&self.own_digest)) };
+        let own = Summary { is_up: true, digest: Some(Digest::clone(&self.own_digest)) };
         peers.chain([(self.node, own)]).collect()
     }
 
     fn problems(&self, parts: &Summaries) -> (Vec<Problem>, Vec<String>) {
-        let mute = parts.iter().filter(|(_, part)| part.up && part.digest.is_none());
+        let mute = parts.iter().filter(|(_, part)| part.is_up && part.digest.is_none());
         let mute = mute.map(|(&node, _)| rules::missing_report_problem(self.node, node));
         let listeners = self.map.nodes.iter().filter_map(|it| {
             Some((it.id, parts.get(&it.id)?.live_digest()?.load.redis_listeners.as_deref()?))
@@ -202,7 +204,7 @@ impl ClusterHealth {
     }
 
     fn unserved_slots(&self, parts: &Summaries, down_nodes: &[NodeId]) -> Option<UnservedSlots> {
-        let outdated = parts.values().filter(|it| !it.up).filter_map(|it| it.digest.as_ref());
+        let outdated = parts.values().filter(|it| !it.is_up).filter_map(|it| it.digest.as_ref());
         let reports = HealthReports {
             down_nodes,
             digests: live_digests(parts).collect(),
@@ -217,7 +219,7 @@ impl ClusterHealth {
         NodeRow {
             node: info.id,
             address: info.client_address.clone(),
-            up: part.map(|part| part.up),
+            up: part.map(|part| part.is_up),
             draining: self.map.draining.contains(&info.id),
             zone: policy.and_then(|it| it.zones.get(&info.id).cloned()),
             away: policy.is_some_and(|it| it.away.contains(&info.id)),
@@ -247,7 +249,7 @@ impl ClusterHealth {
 
 impl Summary {
     fn live_digest(&self) -> Option<&Digest> {
-        self.digest.as_ref().filter(|_| self.up)
+        self.digest.as_ref().filter(|_| self.is_up)
     }
 
     /// Returns the rates of the interval that contains `at_ms`. A live node's latest rates also apply to later times.
@@ -255,7 +257,7 @@ impl Summary {
         let history = &self.digest.as_ref()?.history;
         let point = match history.partition_point(|&(end_ms, _)| end_ms < at_ms) {
             0 => None,
-            at => history.get(at).or(history.last().filter(|_| self.up)),
+            at => history.get(at).or(history.last().filter(|_| self.is_up)),
         };
         point.map(|&(_, rates)| rates)
     }
@@ -280,7 +282,7 @@ fn migrating_slots(parts: &Summaries) -> Vec<SlotRange> {
     ranges
 }
 
-fn history(parts: &Summaries, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
+fn merge_rate_history(parts: &Summaries, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
     let merge = |a: Rates, b: Rates| {
         std::array::from_fn(|i| {
             if i < SUMMED_RATE_COUNT { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
@@ -295,7 +297,7 @@ fn history(parts: &Summaries, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
 }
 
 /// Merges the nodes' events with the shard master's automatic actions, which get node ID 0.
-fn events(parts: &Summaries, outlook: Option<&PlanStatus>) -> Vec<Event> {
+fn merge_events(parts: &Summaries, outlook: Option<&PlanStatus>) -> Vec<Event> {
     let step = |(at_ms, why): &(u64, String)| Event {
         at_ms: *at_ms,
         text: why.clone(),

@@ -110,9 +110,9 @@ pub struct CoreMetrics {
     /// Messages sent to other cores.
     pub messages_sent: u64,
     /// How long log writes took.
-    pub log_writes: Histogram,
+    pub log_write_times: Histogram,
     /// The age of the oldest log write in flight, or zero.
-    pub oldest_log_write: Micros,
+    pub oldest_write_age: Micros,
     /// Clients that were closed because their buffers were too large.
     pub dropped_clients: u64,
     /// Connections closed for malformed frames or a refused handshake.
@@ -122,19 +122,19 @@ pub struct CoreMetrics {
     /// Commands of native clients.
     pub native_commands: NativeCounts,
     /// Commands of Redis clients.
-    pub redis_commands: sunstar_resp::Totals,
+    pub redis_commands: sunstar_resp::GatewayTotals,
     /// The gateway's counters for cross-group transactions and reads.
-    pub cross_group: sunstar_resp::CrossGroupTotals,
+    pub txn_stats: sunstar_resp::CrossGroupTotals,
     /// Connected Redis clients.
     pub redis_clients: usize,
     /// The nodes that are up but do not answer this core's gateway at their client address.
-    pub unresponsive: Vec<NodeId>,
+    pub unresponsive_nodes: Vec<NodeId>,
     /// The groups that the core leads.
     pub led_groups: Vec<GroupMembers>,
     /// The slots still migrating into or out of the groups that the core leads.
     pub migrating_slots: Vec<SlotRun>,
     /// Data sizes and command counts by slot. Filled only in reports for the sampler.
-    pub usage: CoreUsage,
+    pub slot_usage: CoreUsage,
 }
 
 /// Another node, as this one sees it.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use sunstar_base::histogram::Histogram;
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_wire::client::{
-    OperationKind, Outcome, ReplyView, Status, operation_kinds, parse_reply, route,
+    OperationKind, Outcome, ReplyView, Status, operation_kinds, parse_reply, peek_route,
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
@@ -59,7 +59,7 @@ impl RequestTracker {
             FrameKind::CloseSession => Ok(FrameContent::Session(Command::CloseSession)),
             _ => operation_kinds(frame).map(FrameContent::Operations),
         };
-        if let (Ok(content), Ok((request, _))) = (content, route(frame))
+        if let (Ok(content), Ok((request, _))) = (content, peek_route(frame))
             && self.pending.len() < PENDING_MAX
         {
             self.pending.insert((connection, request), (now, content));
@@ -146,8 +146,8 @@ impl NativeCounts {
 impl Command {
     fn name(self) -> String {
         match self {
-            Self::Operation(kind) => label(OperationKind::from_number(kind)),
-            session => label(session),
+            Self::Operation(kind) => variant_label(OperationKind::from_number(kind)),
+            session => variant_label(session),
         }
     }
 }
@@ -155,14 +155,14 @@ impl Command {
 impl ResultCode {
     fn name(self) -> String {
         match self {
-            Self::Frame(outcome) => label(Outcome::from_number(outcome)),
-            Self::Operation(status) => label(Status::from_number(status)),
+            Self::Frame(outcome) => variant_label(Outcome::from_number(outcome)),
+            Self::Operation(status) => variant_label(Status::from_number(status)),
         }
     }
 }
 
 /// Converts an enum variant's name to a snake-case metric label. The wire schema keeps these names stable.
-fn label(variant: impl std::fmt::Debug) -> String {
+fn variant_label(variant: impl std::fmt::Debug) -> String {
     let mut label = String::new();
     for letter in format!("{variant:?}").chars().take_while(char::is_ascii_alphabetic) {
         if letter.is_ascii_uppercase() && !label.is_empty() {

@@ -35,7 +35,7 @@ pub struct HostStats {
     /// The limit on open files, if there is one.
     pub descriptors_max: Option<u64>,
     /// The space on the data directory's file system, if it could be queried.
-    pub volume: Option<Volume>,
+    pub disk_space: Option<Volume>,
     /// The size of a log segment.
     pub segment_bytes: u64,
 }
@@ -57,8 +57,8 @@ impl Sample {
         Self { report, host, commands }
     }
 
-    fn log_writes(&self) -> Histogram {
-        let cores = self.report.cores.iter().map(|core| &core.meters.log_writes);
+    fn log_write_times(&self) -> Histogram {
+        let cores = self.report.cores.iter().map(|core| &core.meters.log_write_times);
         cores.fold(Histogram::default(), Histogram::plus)
     }
 }
@@ -73,12 +73,12 @@ pub(crate) struct SampleSpan<'a> {
 
 impl SampleSpan<'_> {
     /// By how much a counter grew; zero if it was reset.
-    pub(crate) fn delta(&self, counter: impl Fn(&Sample) -> u64) -> u64 {
+    pub(crate) fn increase(&self, counter: impl Fn(&Sample) -> u64) -> u64 {
         counter(self.to).saturating_sub(counter(self.from))
     }
 
-    pub(crate) fn core_growth(&self, core: &CoreReport, counter: fn(&CoreReport) -> u64) -> u64 {
-        self.delta(|sample| counter(&sample.report.cores[usize::from(core.status.core.0)]))
+    pub(crate) fn core_increase(&self, core: &CoreReport, counter: fn(&CoreReport) -> u64) -> u64 {
+        self.increase(|sample| counter(&sample.report.cores[usize::from(core.status.core.0)]))
     }
 
     /// Converts `count` to a rate over this interval, rounding up so that a single error is visible.
@@ -87,14 +87,14 @@ impl SampleSpan<'_> {
     }
 
     pub(crate) fn busy_percent(&self, core: &CoreReport) -> u64 {
-        (self.core_growth(core, |it| it.meters.busy_time.0) * 100 / self.length.0.max(1)).min(100)
+        (self.core_increase(core, |it| it.meters.busy_time.0) * 100 / self.length.0.max(1)).min(100)
     }
 
     pub(crate) fn command_durations(&self) -> Histogram {
         self.to.commands.all_durations().since(&self.from.commands.all_durations())
     }
 
-    pub(crate) fn log_writes(&self) -> Histogram {
-        self.to.log_writes().since(&self.from.log_writes())
+    pub(crate) fn log_write_times(&self) -> Histogram {
+        self.to.log_write_times().since(&self.from.log_write_times())
     }
 }

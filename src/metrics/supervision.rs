@@ -3,7 +3,8 @@
 use serde::Serialize;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, WallTime};
 use sunstar_placement::{
-    BackupStatus, GroupUsage, META, Mismatch, NodeState, PlanStatus, Policy, ZoneExposure, duration,
+    BackupStatus, GroupUsage, META, Mismatch, NodeState, PlanStatus, Policy, ZoneExposure,
+    format_duration,
 };
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
@@ -53,7 +54,7 @@ fn policy_text(policy: &Policy) -> String {
         ),
         match policy.replace_after_s {
             0 => "nodes are never replaced".to_owned(),
-            seconds => format!("nodes are replaced after {}", duration(seconds.into())),
+            seconds => format!("nodes are replaced after {}", format_duration(seconds.into())),
         },
         format!("balancing is {}", if policy.balances { "on" } else { "off" }),
     ];
@@ -86,12 +87,12 @@ fn backups_text(status: &BackupStatus, now: WallTime) -> String {
         let kept = match it.keep_s {
             _ if it.keeps_all_backups() => "all".to_owned(),
             0 => format!("the newest {}", it.keep),
-            seconds => format!("those of {}", duration(seconds.into())),
+            seconds => format!("those of {}", format_duration(seconds.into())),
         };
-        format!("every {} to {}, keeping {kept}", duration(it.every_s.into()), it.to)
+        format!("every {} to {}, keeping {kept}", format_duration(it.every_s.into()), it.to)
     });
     match backup_age_s(status, now) {
-        Some(seconds) => format!("{schedule}; the newest is {} old", duration(seconds)),
+        Some(seconds) => format!("{schedule}; the newest is {} old", format_duration(seconds)),
         None => format!("{schedule}; no backup is known"),
     }
 }

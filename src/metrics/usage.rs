@@ -17,7 +17,7 @@ const TOP_KEYS_MAX: usize = 10;
 const SLOT_RANGES_MAX: usize = 32;
 
 /// The inverse of a new reading's weight in the moving average.
-const SMOOTHING_DIVISOR: u64 = 4;
+const MOVING_AVERAGE_SPAN: u64 = 4;
 
 /// Data sizes and command rates of the groups that a node leads, or of the whole cluster. Nodes exchange this as JSON:
 /// add fields, but never change the type of one.
@@ -62,25 +62,25 @@ pub struct TopKey {
 /// Moving averages of commands per minute, by slot and by key.
 #[derive(Debug, Default)]
 pub(crate) struct CommandRates {
-    slots: Vec<u64>,
+    by_slot: Vec<u64>,
     follower_reads: BTreeMap<(GroupId, u16), u64>,
-    keys: BTreeMap<(u16, String), u64>,
+    by_key: BTreeMap<(u16, String), u64>,
 }
 
 impl CommandRates {
     /// Updates the averages with all cores' counts for an interval of `length`, and returns the usage.
     pub(crate) fn update(&mut self, cores: &[CoreUsage], length: Micros) -> Usage {
         let share =
-            |commands: u64| commands * 60_000_000 / length.0.max(1_000_000) / SMOOTHING_DIVISOR;
-        self.slots.resize(SLOT_COUNT.into(), 0);
-        let others = self.follower_reads.values_mut().chain(self.keys.values_mut());
-        for rate in self.slots.iter_mut().chain(others) {
-            *rate -= rate.div_ceil(SMOOTHING_DIVISOR);
+            |commands: u64| commands * 60_000_000 / length.0.max(1_000_000) / MOVING_AVERAGE_SPAN;
+        self.by_slot.resize(SLOT_COUNT.into(), 0);
+        let others = self.follower_reads.values_mut().chain(self.by_key.values_mut());
+        for rate in self.by_slot.iter_mut().chain(others) {
+            *rate -= rate.div_ceil(MOVING_AVERAGE_SPAN);
         }
         let mut usage = Usage::default();
         for (group, slots) in cores.iter().flat_map(|core| &core.groups) {
             let slots = slots.iter().map(|it| {
-                let rate = &mut self.slots[it.slot.position()];
+                let rate = &mut self.by_slot[it.slot.position()];
                 *rate += share(it.commands.into());
                 (it.slot.number(), it.bytes, *rate)
             });
@@ -99,10 +99,10 @@ impl CommandRates {
         for TopKey { key, slot, amount, .. } in
             cores.iter().flat_map(|core| &core.hot_keys).map(TopKey::from_usage)
         {
-            *self.keys.entry((slot, key)).or_default() += share(amount);
+            *self.by_key.entry((slot, key)).or_default() += share(amount);
         }
-        self.keys.retain(|_, rate| *rate >= 60);
-        let hot = self.keys.iter().map(|((slot, key), &amount)| TopKey {
+        self.by_key.retain(|_, rate| *rate >= 60);
+        let hot = self.by_key.iter().map(|((slot, key), &amount)| TopKey {
             key: key.clone(),
             slot: *slot,
             database: None,
@@ -165,7 +165,7 @@ impl Usage {
 impl GroupSlotUsage {
     /// Returns the group's total bytes and commands per second.
     pub fn totals(&self) -> (u64, u64) {
-        totals(&self.slots)
+        sum_slot_usage(&self.slots)
     }
 
     fn add(&mut self, reads: &Self) {
@@ -182,7 +182,7 @@ impl GroupSlotUsage {
 
     pub(crate) fn slot_ranges(&self) -> Vec<RangeUsage> {
         let part = |slots: &[(u16, u64, u64)]| {
-            let (bytes, commands) = totals(slots);
+            let (bytes, commands) = sum_slot_usage(slots);
             RangeUsage { run: (slots[0].0, slots[slots.len() - 1].0), bytes, commands }
         };
         // The shard master assumes equal slot sizes within a range, so a large slot gets its own range.
@@ -193,7 +193,7 @@ impl GroupSlotUsage {
     }
 }
 
-fn totals(slots: &[(u16, u64, u64)]) -> (u64, u64) {
+fn sum_slot_usage(slots: &[(u16, u64, u64)]) -> (u64, u64) {
     (slots.iter().map(|it| it.1).sum(), slots.iter().map(|it| it.2).sum::<u64>() / 60)
 }
 

@@ -42,7 +42,7 @@ use crate::planted::{PlantedBug, is_planted};
 const INQUIRY_BACKOFF: Backoff =
     Backoff { first: Micros::from_millis(200), longest: RECONNECT_DELAY_MAX };
 /// The most time that one tick counts towards the wait for former peers. A paused process accepts no connections.
-const TICK_MAX: Micros = Micros::from_millis(100);
+const TICK_DURATION_MAX: Micros = Micros::from_millis(100);
 
 /// The operator's declaration of whether the cluster already exists, for a node with an empty data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub enum InitialState {
 
 /// A node's settings for founding its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Founding {
+pub struct FoundingConfig {
     /// The cluster's name and first nodes.
     pub founders: Founders,
     /// The number of groups that the operator has asked for, if any.
@@ -107,12 +107,12 @@ struct FoundingParameters {
 #[derive(Debug)]
 pub struct Bootstrap {
     node: NodeId,
-    founding: Founding,
+    founding: FoundingConfig,
     lanes: InitialLaneCounts,
     /// The first node of the list, which alone founds the cluster.
     founder: NodeId,
     /// The other initial nodes, and the nodes that have connected. Nodes of different clusters may have the same ID.
-    contacts: Vec<Contact>,
+    contacts: Vec<ContactedPeer>,
     /// The last node that connected from a cluster with the same founding settings. Once set, this node founds no cluster.
     last_inbound_peer: Option<(NodeId, ClusterId)>,
     /// The last node that has answered that this one was removed. There is no founding and no first start after that,
@@ -126,27 +126,26 @@ pub struct Bootstrap {
 }
 
 #[derive(Debug)]
-struct Contact {
+struct ContactedPeer {
     node: NodeId,
     address: String,
     is_initial: bool,
     /// When the next inquiry is due; `None` while one is in flight.
     next_inquiry_at: Option<Time>,
-    /// The result of the last inquiry.
-    answer: Option<Answer>,
+    answer: Option<Response>,
 }
 
 #[derive(Debug)]
-enum Answer {
+enum Response {
     /// The inquiry failed or its answer is unusable, for this reason.
     Unusable(String),
-    /// This cluster knows the inquirer by another data directory, and has this encoded map.
+    /// The peer's cluster knows this node under another data directory. Carries the cluster's encoded shard map.
     Member(ClusterId, Option<Vec<u8>>),
     /// This cluster has removed the inquirer.
     Removed(ClusterId),
     /// This cluster still waits for the inquirer's first start.
     Awaited(ClusterId),
-    /// The cluster runs, but the node cannot tell whether the inquirer was in it before.
+    /// The cluster is running, but the peer cannot tell whether this node was a member before.
     MembershipUnknown,
 }
 
@@ -156,11 +155,11 @@ impl Bootstrap {
         now: Time,
         node: NodeId,
         listed: impl IntoIterator<Item = (NodeId, String)>,
-        founding: Founding,
+        founding: FoundingConfig,
         lanes: InitialLaneCounts,
         election_timeout: Micros,
     ) -> Self {
-        let contact = |(node, address)| Contact {
+        let contact = |(node, address)| ContactedPeer {
             node,
             address,
             is_initial: true,
@@ -171,7 +170,8 @@ impl Bootstrap {
         let contacts: Vec<_> = others.map(contact).collect();
         let founder = contacts.iter().map(|contact| contact.node).fold(node, NodeId::min);
         // Wait for one full retry cycle of a peer's failure detector: its connection timeout plus its longest backoff.
-        let between_calls = silence_max(election_timeout).0 + RECONNECT_DELAY_MAX.0 + TICK_MAX.0;
+        let between_calls =
+            silence_max(election_timeout).0 + RECONNECT_DELAY_MAX.0 + TICK_DURATION_MAX.0;
         let listen_time_left =
             Micros(if founding.state == InitialState::New { 0 } else { between_calls });
         Self {
@@ -190,7 +190,8 @@ impl Bootstrap {
 
     /// Advances time, and returns the due inquiries with their addresses. Report each result to [`Self::handle_reply`].
     pub fn tick(&mut self, now: Time) -> Vec<(String, PeerHello)> {
-        let listened = now.since(std::mem::replace(&mut self.ticked_at, now)).min(TICK_MAX);
+        let listened =
+            now.since(std::mem::replace(&mut self.ticked_at, now)).min(TICK_DURATION_MAX);
         if self.listen_time_left.0 > 0 {
             self.last_wait_tick_at = now;
         }
@@ -202,7 +203,7 @@ impl Bootstrap {
                     protocol: PROTOCOL_VERSION,
                     node: self.node,
                     wanted_node: contact.node,
-                    purpose: PeerPurpose::Detector,
+                    purpose: PeerPurpose::FailureDetector,
                     ..PeerHello::default()
                 };
                 inquiries.push((contact.address.clone(), inquiry));
@@ -219,10 +220,11 @@ impl Bootstrap {
         address: &str,
         reply: Result<PeerHelloReply, String>,
     ) {
-        let at = self.position(node, address).expect("contacts are never removed");
-        let answer = reply
-            .map_or_else(Answer::Unusable, |reply| self.classify_reply(&self.contacts[at], reply));
-        if let Answer::Removed(cluster) = answer {
+        let at = self.contact_index(node, address).expect("contacts are never removed");
+        let answer = reply.map_or_else(Response::Unusable, |reply| {
+            self.classify_reply(&self.contacts[at], reply)
+        });
+        if let Response::Removed(cluster) = answer {
             self.removed_by = Some((node, cluster));
         }
         let pause = INQUIRY_BACKOFF.after_failing(now.since(self.last_wait_tick_at));
@@ -238,11 +240,11 @@ impl Bootstrap {
         }
         self.last_inbound_peer = Some((hello.node, hello.cluster));
         let Some(address) = hello.address else { return };
-        if let Some(at) = self.position(hello.node, &address) {
+        if let Some(at) = self.contact_index(hello.node, &address) {
             let due = &mut self.contacts[at].next_inquiry_at;
             *due = due.map(|_| now);
         } else if self.contacts.len() < NODES_MAX {
-            let contact = Contact {
+            let contact = ContactedPeer {
                 node: hello.node,
                 address,
                 is_initial: false,
@@ -270,7 +272,7 @@ impl Bootstrap {
             [(node, cluster)] if has_listened || self.confirming_node_count(cluster) > 0 => {
                 self.check_settings(node, cluster)?;
                 let map = self.answers().find_map(|(_, answer)| match answer {
-                    Answer::Member(of, map) if *of == cluster => map.clone(),
+                    Response::Member(of, map) if *of == cluster => map.clone(),
                     _ => None,
                 });
                 return Ok(Some(StartMode::Member(cluster, map)));
@@ -285,12 +287,12 @@ impl Bootstrap {
         for (node, answer) in self.answers() {
             // This is safe: blank replicas assume that they may have lost data, so they cannot form a second copy of a
             // group.
-            if let Answer::Awaited(cluster) = *answer {
+            if let Response::Awaited(cluster) = *answer {
                 self.check_settings(node, cluster)?;
                 return Ok(Some(StartMode::FirstStart(cluster)));
             }
         }
-        let is_unheard = self.answers().all(|(_, answer)| matches!(answer, Answer::Unusable(_)));
+        let is_unheard = self.answers().all(|(_, answer)| matches!(answer, Response::Unusable(_)));
         let founds = self.founder == self.node && self.founding.state != InitialState::Existing;
         let founds = founds && self.last_inbound_peer.is_none() && is_unheard && has_listened;
         Ok(founds.then_some(StartMode::Founder))
@@ -325,7 +327,8 @@ impl Bootstrap {
                  for a new cluster, remove that setting"
             ));
         }
-        if let Some((by, _)) = self.answers().find(|it| matches!(it.1, Answer::MembershipUnknown)) {
+        if let Some((by, _)) = self.answers().find(|it| matches!(it.1, Response::MembershipUnknown))
+        {
             return Some(format!(
                 "waiting for a node that knows {node}: the cluster exists, but {by} has a new data directory too. \
                  Start the other nodes, or {join}"
@@ -333,7 +336,7 @@ impl Bootstrap {
         }
         let why =
             match &self.contacts.iter().find(|it| it.is_initial && it.node == *founder)?.answer {
-                Some(Answer::Unusable(why)) => format!(" ({why})"),
+                Some(Response::Unusable(why)) => format!(" ({why})"),
                 _ => String::new(),
             };
         Some(format!(
@@ -342,18 +345,18 @@ impl Bootstrap {
         ))
     }
 
-    fn position(&self, node: NodeId, address: &str) -> Option<usize> {
+    fn contact_index(&self, node: NodeId, address: &str) -> Option<usize> {
         self.contacts.iter().position(|contact| contact.node == node && contact.address == address)
     }
 
-    fn answers(&self) -> impl Iterator<Item = (NodeId, &Answer)> {
+    fn answers(&self) -> impl Iterator<Item = (NodeId, &Response)> {
         self.contacts.iter().filter_map(|contact| Some((contact.node, contact.answer.as_ref()?)))
     }
 
     /// The nodes that know this one as a member, each with its cluster.
     fn membership_claims(&self) -> impl Iterator<Item = (NodeId, ClusterId)> {
         self.answers().filter_map(|(node, answer)| match answer {
-            Answer::Member(cluster, _) => Some((node, *cluster)),
+            Response::Member(cluster, _) => Some((node, *cluster)),
             _ => None,
         })
     }
@@ -362,7 +365,7 @@ impl Bootstrap {
     fn confirming_node_count(&self, cluster: ClusterId) -> usize {
         let listed = self.contacts.iter().filter(|contact| contact.is_initial);
         listed
-            .filter(|it| matches!(it.answer, Some(Answer::Member(of, _)) if of == cluster))
+            .filter(|it| matches!(it.answer, Some(Response::Member(of, _)) if of == cluster))
             .count()
     }
 
@@ -395,31 +398,33 @@ impl Bootstrap {
         Ok(())
     }
 
-    fn classify_reply(&self, contact: &Contact, reply: PeerHelloReply) -> Answer {
+    fn classify_reply(&self, contact: &ContactedPeer, reply: PeerHelloReply) -> Response {
         let PeerHelloReply { cluster, has_met, came_later, .. } = reply;
         if cluster == ClusterId(0) {
-            return Answer::Unusable(reply.refusal.unwrap_or_default());
+            return Response::Unusable(reply.refusal.unwrap_or_default());
         }
         let Some(began) = self.parameters_of(cluster) else {
-            return Answer::Unusable(
+            return Response::Unusable(
                 "another cluster runs there: --cluster-name and --initial-nodes must be the same on all nodes, \
                  and stay as they were at the first start"
                     .to_owned(),
             );
         };
         if reply.node != contact.node {
-            return Answer::Unusable(format!("{} answers at its address", reply.node));
+            return Response::Unusable(format!("{} answers at its address", reply.node));
         }
         let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial);
         // Releases before 0.1.4 never send a map. They have no random cluster ID, and set neither of these flags.
         let sends_maps = has_met || came_later || began.founders.has_random_id(cluster);
         match reply.map {
-            Some((_, map)) if has_met || is_only_founder => Answer::Member(cluster, Some(map)),
-            None if is_planted(PlantedBug::RetiredFounderBegins) => Answer::Awaited(cluster),
-            None if sends_maps => Answer::Removed(cluster),
-            _ if came_later || !contact.is_initial => Answer::MembershipUnknown,
-            None if self.founding.state == InitialState::Existing => Answer::Member(cluster, None),
-            _ => Answer::Awaited(cluster),
+            Some((_, map)) if has_met || is_only_founder => Response::Member(cluster, Some(map)),
+            None if is_planted(PlantedBug::RetiredFounderBegins) => Response::Awaited(cluster),
+            None if sends_maps => Response::Removed(cluster),
+            _ if came_later || !contact.is_initial => Response::MembershipUnknown,
+            None if self.founding.state == InitialState::Existing => {
+                Response::Member(cluster, None)
+            }
+            _ => Response::Awaited(cluster),
         }
     }
 }

@@ -8,18 +8,17 @@
 
 use sunstar_base::{Micros, Time};
 
-/// The maximum backoff before reconnecting.
 pub(crate) const RECONNECT_DELAY_MAX: Micros = Micros::from_secs(1);
 
 /// The state of an outgoing connection and its reconnect backoff. `S` identifies a socket.
 #[derive(Clone, Copy, Debug)]
 pub struct Dialer<S> {
-    state: State<S>,
-    retry: Backoff,
+    state: DialState<S>,
+    backoff: Backoff,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State<S> {
+enum DialState<S> {
     Down,
     Resolving,
     Connecting(S),
@@ -28,7 +27,7 @@ enum State<S> {
 
 impl<S> Default for Dialer<S> {
     fn default() -> Self {
-        Self { state: State::Down, retry: Backoff::default() }
+        Self { state: DialState::Down, backoff: Backoff::default() }
     }
 }
 
@@ -42,51 +41,51 @@ struct Backoff {
 impl<S: Copy> Dialer<S> {
     /// Starts a connection attempt if the connection is down and its backoff is over. Returns whether it did.
     pub fn try_start(&mut self, now: Time) -> bool {
-        let begins = self.is_down() && now >= self.retry.next_attempt_at;
+        let begins = self.is_down() && now >= self.backoff.next_attempt_at;
         if begins {
-            self.state = State::Resolving;
+            self.state = DialState::Resolving;
         }
         begins
     }
 
     /// Abandons the current socket, and starts a new connection attempt at once.
     pub fn restart(&mut self) {
-        self.state = State::Resolving;
+        self.state = DialState::Resolving;
     }
 
     /// Records that a connection attempt is in progress on the socket `token`.
     pub fn mark_connecting(&mut self, token: S) {
-        self.state = State::Connecting(token);
+        self.state = DialState::Connecting(token);
     }
 
     /// Records that the handshake on the socket `token` has completed, and resets the backoff.
     pub fn mark_up(&mut self, token: S) {
-        self.state = State::Up(token);
-        self.retry = Backoff::default();
+        self.state = DialState::Up(token);
+        self.backoff = Backoff::default();
     }
 
     /// Records that the connection failed or closed, and starts the backoff. Returns whether it was up.
     pub fn mark_down(&mut self, now: Time) -> bool {
-        let was_up = self.ready().is_some();
-        self.state = State::Down;
-        self.retry.record_failure(now);
+        let was_up = self.ready_socket().is_some();
+        self.state = DialState::Down;
+        self.backoff.record_failure(now);
         was_up
     }
 
     /// Resets the backoff, so that a connection that is down is retried at once.
     pub fn reset_backoff(&mut self) {
-        self.retry = Backoff::default();
+        self.backoff = Backoff::default();
     }
 
     /// Whether the connection is down, with no attempt in progress.
     pub fn is_down(&self) -> bool {
-        matches!(self.state, State::Down)
+        matches!(self.state, DialState::Down)
     }
 
     /// Returns the socket, if its handshake has completed.
-    pub fn ready(&self) -> Option<S> {
+    pub fn ready_socket(&self) -> Option<S> {
         match self.state {
-            State::Up(token) => Some(token),
+            DialState::Up(token) => Some(token),
             _ => None,
         }
     }
@@ -94,8 +93,8 @@ impl<S: Copy> Dialer<S> {
     /// The socket, if there is one.
     pub fn socket(&self) -> Option<S> {
         match self.state {
-            State::Connecting(token) | State::Up(token) => Some(token),
-            State::Down | State::Resolving => None,
+            DialState::Connecting(token) | DialState::Up(token) => Some(token),
+            DialState::Down | DialState::Resolving => None,
         }
     }
 }
@@ -122,9 +121,9 @@ mod tests {
         for _ in 0..7 {
             assert!(call.try_start(now) && !call.try_start(now));
             assert!(!call.mark_down(now), "it was never up");
-            spans.push(call.retry.next_attempt_at.since(now).0 / 1_000);
+            spans.push(call.backoff.next_attempt_at.since(now).0 / 1_000);
             assert!(!call.try_start(now));
-            now = call.retry.next_attempt_at;
+            now = call.backoff.next_attempt_at;
         }
         assert_eq!(spans, [50, 100, 200, 400, 800, 1_000, 1_000]);
         call.reset_backoff();
@@ -140,10 +139,10 @@ mod tests {
         let token = 7;
         assert!(call.try_start(Time(10_000_000)) && call.socket().is_none());
         call.mark_connecting(token);
-        assert_eq!((call.socket(), call.ready()), (Some(token), None));
+        assert_eq!((call.socket(), call.ready_socket()), (Some(token), None));
         call.mark_up(token);
         assert_eq!(
-            (call.socket(), call.ready(), call.is_down()),
+            (call.socket(), call.ready_socket(), call.is_down()),
             (Some(token), Some(token), false)
         );
         assert!(call.mark_down(Time(20_000_000)) && call.is_down());

@@ -72,7 +72,7 @@ mod tests {
     }
 
     /// Simulates a ping at local time 10,000 to a clock that is `ahead`, with the one-way delays `there` and `back`.
-    fn measure(ahead: i64, there: u64, back: u64) -> ClockOffset {
+    fn simulate_ping(ahead: i64, there: u64, back: u64) -> ClockOffset {
         let theirs = (10_000 + there).checked_add_signed(ahead).expect("a small one");
         ClockOffset::from_round_trip(
             WallTime(theirs),
@@ -85,7 +85,7 @@ mod tests {
     fn the_true_offset_is_within_the_error_for_any_delays() {
         for ahead in [-5_000, -1, 0, 3, 7_000] {
             for (there, back) in [(0, 0), (100, 100), (0, 301), (999, 0)] {
-                let ClockOffset { ahead_us, within_us } = measure(ahead, there, back);
+                let ClockOffset { ahead_us, within_us } = simulate_ping(ahead, there, back);
                 assert!(ahead_us.abs_diff(ahead) <= within_us, "{ahead}, {there} and {back}");
             }
         }
@@ -93,13 +93,13 @@ mod tests {
 
     #[test]
     fn quick_answers_are_kept_for_a_while_unless_a_clock_was_set() {
-        let quick = measure(50, 10, 10);
-        let slow = measure(50, 900, 0);
+        let quick = simulate_ping(50, 10, 10);
+        let slow = simulate_ping(50, 900, 0);
         assert_eq!(quick.refine(slow).ahead_us, quick.ahead_us);
         assert_eq!(slow.refine(quick), quick);
         let later = (0..100).fold(quick, |known, _| known.refine(slow));
         assert!(later.within_us > quick.within_us, "it is no longer as good: {later:?}");
-        let set = measure(5_000, 900, 0);
+        let set = simulate_ping(5_000, 900, 0);
         assert_eq!(quick.refine(set), set);
     }
 }

@@ -15,10 +15,10 @@ const ALTERNATIONS_PER_WARNING: u64 = 600;
 
 /// The connections on which each node has pinged. `S` names a socket.
 #[derive(Debug)]
-pub(crate) struct CloneDetector<S>(VecMap<NodeId, Pings<S>>);
+pub(crate) struct CloneDetector<S>(VecMap<NodeId, PingHistory<S>>);
 
 #[derive(Debug)]
-struct Pings<S> {
+struct PingHistory<S> {
     latest: S,
     /// The connection that was used before `latest`.
     previous: S,
@@ -33,13 +33,13 @@ impl<S: Copy + Eq> CloneDetector<S> {
 
     /// Records a ping. Returns whether to warn that two processes are running as `node`.
     pub(crate) fn record_ping(&mut self, node: NodeId, socket: S) -> bool {
-        let first = Pings { latest: socket, previous: socket, alternations: 0 };
+        let first = PingHistory { latest: socket, previous: socket, alternations: 0 };
         let pings = self.0.entry(node).or_insert(first);
         if socket == pings.latest {
             return false;
         }
         let alternations = if socket == pings.previous { pings.alternations + 1 } else { 0 };
-        *pings = Pings { latest: socket, previous: pings.latest, alternations };
+        *pings = PingHistory { latest: socket, previous: pings.latest, alternations };
         alternations % ALTERNATIONS_PER_WARNING == ALTERNATIONS_MIN
     }
 
@@ -53,14 +53,14 @@ impl<S: Copy + Eq> CloneDetector<S> {
 mod tests {
     use super::*;
 
-    fn warnings(sockets: impl Iterator<Item = u32>) -> usize {
+    fn count_warnings(sockets: impl Iterator<Item = u32>) -> usize {
         let mut clones = CloneDetector::new();
         sockets.filter(|&socket| clones.record_ping(NodeId(2), socket)).count()
     }
 
     #[test]
     fn two_processes_cause_a_warning_and_a_reconnect_does_not() {
-        assert_eq!(warnings((0..1_000).map(|ping| ping % 2)), 2);
-        assert_eq!(warnings((0..1_000).map(|ping| ping / 20 + ping % 2)), 0, "late pings");
+        assert_eq!(count_warnings((0..1_000).map(|ping| ping % 2)), 2);
+        assert_eq!(count_warnings((0..1_000).map(|ping| ping / 20 + ping % 2)), 0, "late pings");
     }
 }

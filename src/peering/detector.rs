@@ -54,7 +54,7 @@ impl<S: Copy> Detector<S> {
             self.reply_at = now;
         }
         self.polled_at = now;
-        match (self.dialer.socket(), self.dialer.ready()) {
+        match (self.dialer.socket(), self.dialer.ready_socket()) {
             (None, _) if self.dialer.try_start(now) => Action::Connect,
             (Some(token), _) if now.since(self.reply_at) > silence_max => Action::Close(token),
             (_, Some(token)) if now.since(self.ping_at) >= PING_INTERVAL => {
@@ -127,7 +127,7 @@ pub fn silence_max(election_timeout: Micros) -> Micros {
 mod tests {
     use super::*;
 
-    const SILENCE: Micros = Micros::from_millis(500);
+    const TIMEOUT: Micros = Micros::from_millis(500);
 
     fn time_at(millis: u64) -> Time {
         Time(1_000_000_000) + Micros::from_millis(millis)
@@ -148,12 +148,12 @@ mod tests {
     #[test]
     fn a_node_is_dialled_pinged_and_declared_down() {
         let mut detector: Detector<u64> = Detector { polled_at: time_at(0), ..Detector::default() };
-        assert_eq!(detector.poll(time_at(0), SILENCE), Action::Connect);
-        assert_eq!(detector.poll(time_at(10), SILENCE), Action::Nothing, "it is being looked up");
+        assert_eq!(detector.poll(time_at(0), TIMEOUT), Action::Connect);
+        assert_eq!(detector.poll(time_at(10), TIMEOUT), Action::Nothing, "it is being looked up");
         let mut detector = connected_detector(time_at(20));
         let wishes: Vec<(u64, Action<u64>)> = (30..=530)
             .step_by(10)
-            .map(|millis| (millis, detector.poll(time_at(millis), SILENCE)))
+            .map(|millis| (millis, detector.poll(time_at(millis), TIMEOUT)))
             .filter(|(_, wish)| *wish != Action::Nothing)
             .collect();
         let token = 1;
@@ -169,8 +169,8 @@ mod tests {
     #[test]
     fn a_pause_of_this_core_does_not_count_as_peer_silence() {
         let mut detector = connected_detector(time_at(0));
-        assert_eq!(detector.poll(time_at(5_000), SILENCE), Action::Ping(1, 1));
-        assert_eq!(detector.poll(time_at(5_010), SILENCE), Action::Nothing);
+        assert_eq!(detector.poll(time_at(5_000), TIMEOUT), Action::Ping(1, 1));
+        assert_eq!(detector.poll(time_at(5_010), TIMEOUT), Action::Nothing);
     }
 
     #[test]
@@ -178,10 +178,10 @@ mod tests {
         let mut detector = connected_detector(time_at(0));
         detector.dialer.mark_connecting(1);
         detector.polled_at = time_at(600);
-        assert_eq!(detector.poll(time_at(610), SILENCE), Action::Close(1));
+        assert_eq!(detector.poll(time_at(610), TIMEOUT), Action::Close(1));
         detector.dialer.mark_down(time_at(610));
-        assert_eq!(detector.poll(time_at(610), SILENCE), Action::Nothing);
-        assert_eq!(detector.poll(time_at(660), SILENCE), Action::Connect);
+        assert_eq!(detector.poll(time_at(610), TIMEOUT), Action::Nothing);
+        assert_eq!(detector.poll(time_at(660), TIMEOUT), Action::Connect);
     }
 
     #[test]

@@ -20,12 +20,12 @@ pub(super) struct LocalNode<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("protocol version {0}; this node speaks version {PROTOCOL_VERSION}")]
-    Protocol(u32),
+    ProtocolMismatch(u32),
     #[error(
         "cluster {theirs:016x}; this node belongs to cluster {ours:016x}: --cluster-name, --initial-nodes and \
          --groups must be the same on all nodes at their first start, and each founding makes another cluster"
     )]
-    Cluster { theirs: u64, ours: u64 },
+    WrongCluster { theirs: u64, ours: u64 },
     #[error("node {wanted} was meant; this is node {actual}")]
     WrongNode { wanted: NodeId, actual: NodeId },
     #[error("node {0} is this node itself: two nodes share a node id or an address")]
@@ -55,7 +55,6 @@ impl From<Refusal> for Ending {
 }
 
 impl LocalNode<'_> {
-    /// Checks a client's handshake.
     pub(super) fn check_client(&self, hello: &ClientHello) -> Result<(), Refusal> {
         check_protocol(hello.protocol)?;
         if hello.cluster.accepts(self.cluster) { Ok(()) } else { self.check_cluster(hello.cluster) }
@@ -77,7 +76,7 @@ impl LocalNode<'_> {
         if hello.wanted_core.0 >= self.smp {
             return Err(Refusal::NoSuchCore { wanted: hello.wanted_core, smp: self.smp });
         }
-        if hello.purpose == PeerPurpose::Detector && hello.wanted_core != CoreId(0) {
+        if hello.purpose == PeerPurpose::FailureDetector && hello.wanted_core != CoreId(0) {
             return Err(Refusal::DetectorCore(hello.wanted_core));
         }
         Ok(())
@@ -106,7 +105,7 @@ impl LocalNode<'_> {
         if theirs == self.cluster {
             return Ok(());
         }
-        Err(Refusal::Cluster { theirs: theirs.0, ours: self.cluster.0 })
+        Err(Refusal::WrongCluster { theirs: theirs.0, ours: self.cluster.0 })
     }
 
     fn check_peer_id(&self, node: NodeId) -> Result<(), Refusal> {
@@ -127,7 +126,7 @@ pub fn check_request(frame: &Frame<'_>) -> Result<(), Ending> {
     use FrameKind::{Backup, CloseSession, MapRequest, OpenSession, Read, Write};
     match frame.kind {
         MapRequest | Write | Read | OpenSession | CloseSession | Backup => Ok(()),
-        _ => Err(Ending::Unexpected),
+        _ => Err(Ending::UnexpectedFrame),
     }
 }
 
@@ -137,11 +136,11 @@ pub fn check_request(frame: &Frame<'_>) -> Result<(), Ending> {
 /// If links do not carry it.
 #[inline]
 pub fn check_batch(frame: &Frame<'_>) -> Result<(), Ending> {
-    if frame.kind == FrameKind::PeerBatch { Ok(()) } else { Err(Ending::Unexpected) }
+    if frame.kind == FrameKind::PeerBatch { Ok(()) } else { Err(Ending::UnexpectedFrame) }
 }
 
 fn check_protocol(protocol: u32) -> Result<(), Refusal> {
-    if protocol == PROTOCOL_VERSION { Ok(()) } else { Err(Refusal::Protocol(protocol)) }
+    if protocol == PROTOCOL_VERSION { Ok(()) } else { Err(Refusal::ProtocolMismatch(protocol)) }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub struct Incarnations {
     /// The accepted incarnation of each node. Generations only increase.
     known: VecMap<NodeId, Accepted>,
     /// The recently rejected incarnations, each with the time of its last attempt. Not persisted.
-    refused: VecMap<(NodeId, Incarnation), Time>,
+    recent_refusals: VecMap<(NodeId, Incarnation), Time>,
 }
 
 /// The accepted incarnation of a node, with its generation.
@@ -61,7 +61,7 @@ impl Incarnations {
     /// Parses the stored file; `None` if it is malformed.
     pub fn parse(text: &str) -> Option<Self> {
         let known = text.lines().map(parse_line).collect::<Option<_>>()?;
-        Some(Self { known, refused: VecMap::new() })
+        Some(Self { known, recent_refusals: VecMap::new() })
     }
 
     /// Checks that `incarnation` is the accepted one of `node`. Returns the record to store if the node is new.
@@ -77,7 +77,7 @@ impl Incarnations {
         match self.known.get(&node) {
             Some(known) if known.incarnation == incarnation => Ok(None),
             Some(&Accepted { incarnation: known, .. }) => {
-                self.note_refusal(now, node, incarnation);
+                self.record_refusal(now, node, incarnation);
                 Err(IncarnationMismatch { node, known, claimed: incarnation })
             }
             None => Ok(Some(Accepted { incarnation, generation: 0 })),
@@ -89,7 +89,6 @@ impl Incarnations {
         self.known.get(&node).copied()
     }
 
-    /// Whether no node has an accepted incarnation yet.
     pub(crate) fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
@@ -102,7 +101,7 @@ impl Incarnations {
     /// Returns the incarnations that were rejected recently.
     pub fn refused(&self, now: Time) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
         let lately = move |at: Time| now.since(at) <= REFUSAL_TTL;
-        self.refused.iter().filter(move |&(_, &at)| lately(at)).map(|(&who, _)| who)
+        self.recent_refusals.iter().filter(move |&(_, &at)| lately(at)).map(|(&who, _)| who)
     }
 
     /// Returns the record to store for admitting `incarnation` at Unix time `second`; `None` if it is already admitted.
@@ -136,11 +135,11 @@ impl Incarnations {
     /// Makes `known` the accepted incarnation of `node`. It must be stored durably before it is relied on.
     pub fn accept(&mut self, node: NodeId, known: Accepted) {
         self.known.insert(node, known);
-        self.refused.remove(&(node, known.incarnation));
+        self.recent_refusals.remove(&(node, known.incarnation));
     }
 
     /// Returns all replacements, for announcing them to other nodes.
-    pub fn replaced(&self) -> Vec<Replaced> {
+    pub fn replacements(&self) -> Vec<Replaced> {
         let replaced = self.known.iter().filter(|(_, known)| known.generation > 0);
         let told = |(&node, &Accepted { incarnation, generation }): (&NodeId, &Accepted)| {
             Replaced { node, incarnation, generation }
@@ -148,13 +147,13 @@ impl Incarnations {
         replaced.map(told).collect()
     }
 
-    fn note_refusal(&mut self, now: Time, node: NodeId, incarnation: Incarnation) {
-        let fresh = self.refused.insert((node, incarnation), now).is_none();
-        if fresh && self.refused.len() > REFUSED_INCARNATIONS_MAX {
-            self.refused.retain(|_, &mut at| now.since(at) <= REFUSAL_TTL);
+    fn record_refusal(&mut self, now: Time, node: NodeId, incarnation: Incarnation) {
+        let fresh = self.recent_refusals.insert((node, incarnation), now).is_none();
+        if fresh && self.recent_refusals.len() > REFUSED_INCARNATIONS_MAX {
+            self.recent_refusals.retain(|_, &mut at| now.since(at) <= REFUSAL_TTL);
         }
-        while self.refused.len() > REFUSED_INCARNATIONS_MAX {
-            self.refused.pop_first();
+        while self.recent_refusals.len() > REFUSED_INCARNATIONS_MAX {
+            self.recent_refusals.pop_first();
         }
     }
 }
@@ -206,6 +205,6 @@ mod tests {
         assert!(incarnations.admit(Time(0), N2, a).is_err() && !incarnations.is_first(N2));
         assert_eq!(incarnations.replacement(10, N2, b), None);
         let told = Replaced { node: N2, incarnation: b, generation: 9 };
-        assert_eq!((incarnations.check(&told), incarnations.replaced()), (None, vec![told]));
+        assert_eq!((incarnations.check(&told), incarnations.replacements()), (None, vec![told]));
     }
 }

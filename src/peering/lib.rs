@@ -31,7 +31,7 @@ mod planted;
 mod registry;
 
 pub use bootstrap::{
-    Bootstrap, Cluster, Founding, InitialState, NewCluster, SettingMismatch, StartMode,
+    Bootstrap, Cluster, FoundingConfig, InitialState, NewCluster, SettingMismatch, StartMode,
 };
 pub use call::Dialer;
 pub use clock_offset::{ClockOffset, clocks_apart};
@@ -47,4 +47,4 @@ pub use machine::{PeerNode, Peering, Settings};
 pub use output::{Dial, Ending, InboundLink, Output, PeerEvent, ReachedNode, RivalCluster};
 #[doc(hidden)]
 pub use planted::PLANTED_BUGS;
-pub use registry::{NoSpace, Store};
+pub use registry::{NoSpace, Storage};

@@ -24,14 +24,14 @@ use sunstar_wire::frame::Frame;
 use self::digests::{PONG_BODY_MAX, StatusDigests};
 use self::dormancy::Dormancy;
 use self::links::Link;
-use crate::bootstrap::Founding;
+use crate::bootstrap::FoundingConfig;
 use crate::clock_offset::ClockOffset;
 use crate::clones::CloneDetector;
 use crate::deadlines::Deadlines;
 use crate::detector::Detector;
 use crate::incarnations::Incarnations;
 use crate::output::{Dial, Ending, InboundLink, Output};
-use crate::registry::{Registry, Store};
+use crate::registry::{Registry, Storage};
 
 /// The identity and settings of one core.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub struct Settings {
     /// The ID of this node's cluster.
     pub cluster: ClusterId,
     /// The founding settings, if this data directory took part in the founding.
-    pub founding: Option<Founding>,
+    pub founding_config: Option<FoundingConfig>,
     /// The ID of this node.
     pub node: NodeId,
     /// The ID of this node's data directory.
@@ -130,7 +130,7 @@ enum Role {
 
 impl Role {
     fn is_link_to(self, node: NodeId) -> bool {
-        matches!(self.dial(), Some(Dial::Link(peer)) if peer.node == node)
+        matches!(self.purpose(), Some(Dial::Link(peer)) if peer.node == node)
     }
 
     const fn caller(self) -> Option<NodeId> {
@@ -140,7 +140,7 @@ impl Role {
         }
     }
 
-    const fn dial(self) -> Option<Dial> {
+    const fn purpose(self) -> Option<Dial> {
         match self {
             Self::Calling(dial) | Self::Answered(dial) => Some(dial),
             _ => None,
@@ -206,7 +206,7 @@ impl<S: Copy + Ord> Peering<S> {
         (now, wall): (Time, WallTime),
         socket: S,
         frame: &Frame<'_>,
-        store: &mut dyn Store,
+        store: &mut dyn Storage,
     ) -> Option<InboundLink> {
         let taken = match *self.roles.get(&socket)? {
             _ if self.has_rival_cluster => Err(Ending::Superseded),
@@ -220,7 +220,7 @@ impl<S: Copy + Ord> Peering<S> {
             }
             Role::DetectorIn(node) => self.handle_ping(now, wall, socket, node, frame, store),
             Role::Answered(Dial::Detector(node)) => self.handle_pong(now, wall, node, frame),
-            Role::Answered(Dial::Link(_)) | Role::LinkIn(_) => Err(Ending::Unexpected),
+            Role::Answered(Dial::Link(_)) | Role::LinkIn(_) => Err(Ending::UnexpectedFrame),
         };
         if let Err(ending) = taken {
             self.close(now, socket, ending);
@@ -276,7 +276,7 @@ impl<S: Copy + Ord> Peering<S> {
     /// Returns the longest frame body that [`Self::on_frame`] accepts on `socket`.
     pub fn body_max(&self, socket: S) -> usize {
         match self.roles.get(&socket) {
-            // A refusal may carry a whole shard map.
+            // A handshake rejection may carry a whole shard map.
             Some(Role::Calling(_)) => PEER_FRAME_BODY_MAX,
             Some(Role::DetectorIn(_)) => PING_BODY_MAX,
             Some(Role::Answered(Dial::Detector(_))) => PONG_BODY_MAX,
@@ -298,8 +298,9 @@ impl<S: Copy + Ord> Peering<S> {
         self.detectors.remove(&node);
         self.digests.forget(node);
         self.links.retain(|peer, _| peer.node != node);
-        let other_end = |role: Role| role.caller().or(role.dial().map(|dial| dial.target().node));
-        self.close_all(now, |role| other_end(role) == Some(node), || Ending::Removed);
+        let other_end =
+            |role: Role| role.caller().or(role.purpose().map(|dial| dial.target().node));
+        self.close_all(now, |role| other_end(role) == Some(node), || Ending::NodeRemoved);
         if self.nodes.remove(&node).is_some_and(|peer| peer.up) {
             self.outputs.push_back(Output::NodeDown(node));
         }

@@ -97,7 +97,7 @@ pub enum PeerEvent {
     Down(NodeId),
     /// Another incarnation of a node is accepted.
     Replaced(NodeId),
-    /// A node is no longer watched.
+    /// The failure detector has stopped monitoring this node.
     Dormant(NodeId),
     /// For core 0: the sending core no longer needs this node to be monitored.
     MonitoringReleased(NodeId),
@@ -112,7 +112,7 @@ pub enum Ending {
     #[error("malformed message: {0}")]
     Wire(#[from] WireError),
     #[error("a frame of this kind was not expected here")]
-    Unexpected,
+    UnexpectedFrame,
     #[error("refused: {0}")]
     Refused(String),
     #[error("refused by the other side: {0}")]
@@ -122,9 +122,9 @@ pub enum Ending {
     #[error("no handshake in time")]
     HandshakeTimeout,
     #[error("the node is silent or gone")]
-    Down,
+    NodeDown,
     #[error("the node was removed from the cluster")]
-    Removed,
+    NodeRemoved,
     #[error("another connection took its place")]
     Superseded,
     #[error("not used for a while")]

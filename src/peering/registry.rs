@@ -8,7 +8,7 @@ use sunstar_wire::handshake::Replaced;
 use crate::incarnations::{Accepted, IncarnationMismatch, Incarnations};
 
 /// The file of accepted incarnations. It changes a few times in a node's life, so writing it may block.
-pub trait Store {
+pub trait Storage {
     /// Replaces the file durably. Returns `false`, and leaves it unchanged, if the disk is full.
     fn store(&mut self, text: &str) -> bool;
 }
@@ -21,7 +21,6 @@ pub(super) struct Registry {
     is_full: bool,
 }
 
-/// Why a node is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotAdmitted {
     /// The node is known with a different incarnation.
@@ -57,7 +56,7 @@ impl Registry {
         now: Time,
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn Store,
+        store: &mut dyn Storage,
     ) -> Result<(), NotAdmitted> {
         match self.incarnations.admit(now, node, incarnation)? {
             None => Ok(()),
@@ -65,13 +64,13 @@ impl Registry {
         }
     }
 
-    /// Accepts `incarnation` at `second` since 1970. Returns whether that is a change.
+    /// Accepts `incarnation` as a replacement at Unix time `second`. Returns whether anything changed.
     pub(super) fn replace(
         &mut self,
         second: u64,
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn Store,
+        store: &mut dyn Storage,
     ) -> Result<bool, NoSpace> {
         match self.incarnations.replacement(second, node, incarnation) {
             None => Ok(false),
@@ -80,7 +79,7 @@ impl Registry {
     }
 
     /// Stores a replacement reported by another node. Returns whether it is a change, since every ping repeats it.
-    pub(super) fn merge(&mut self, told: &Replaced, store: &mut dyn Store) -> bool {
+    pub(super) fn merge(&mut self, told: &Replaced, store: &mut dyn Storage) -> bool {
         let Some((known, changes)) = self.incarnations.check(told) else { return false };
         self.accept(told.node, known, store).is_ok() && changes
     }
@@ -89,7 +88,7 @@ impl Registry {
         &mut self,
         node: NodeId,
         known: Accepted,
-        store: &mut dyn Store,
+        store: &mut dyn Storage,
     ) -> Result<(), NoSpace> {
         let mut changed = self.incarnations.clone();
         changed.accept(node, known);
@@ -121,7 +120,7 @@ pub(crate) mod tests {
         pub(crate) is_full: bool,
     }
 
-    impl Store for Disk {
+    impl Storage for Disk {
         fn store(&mut self, text: &str) -> bool {
             if !self.is_full {
                 text.clone_into(&mut self.text);
@@ -130,7 +129,7 @@ pub(crate) mod tests {
         }
     }
 
-    fn open(disk: &Disk) -> Registry {
+    fn open_registry(disk: &Disk) -> Registry {
         Registry::new(Incarnations::parse(&disk.text).expect("what was stored"))
     }
 
@@ -141,30 +140,32 @@ pub(crate) mod tests {
     #[test]
     fn an_incarnation_once_seen_is_the_only_one_until_it_is_replaced() {
         let disk = &mut Disk::default();
-        let mut registry = open(disk);
+        let mut registry = open_registry(disk);
         assert_eq!(registry.admit(NOW, NodeId(2), Incarnation(0xA), disk), Ok(()));
         assert_eq!(registry.admit(NOW, NodeId(3), Incarnation(0xB), disk), Ok(()));
         assert_eq!(registry.admit(NOW, NodeId(2), Incarnation(0xA), disk), Ok(()));
 
-        let mut reopened = open(disk);
+        let mut reopened = open_registry(disk);
         let error =
             reopened.admit(NOW, NodeId(2), Incarnation(0xC), disk).expect_err("another disk");
         let (known, claimed) = (Incarnation(0xA), Incarnation(0xC));
         let other = IncarnationMismatch { node: N2, known, claimed };
         assert_eq!(error, NotAdmitted::OtherIncarnation(other));
         assert_eq!(reopened.admit(NOW, NodeId(3), Incarnation(0xB), disk), Ok(()));
-        assert!(reopened.incarnations.is_first(N2) && reopened.incarnations.replaced().is_empty());
+        assert!(
+            reopened.incarnations.is_first(N2) && reopened.incarnations.replacements().is_empty()
+        );
 
         assert_eq!(reopened.replace(1, N2, Incarnation(0xC), disk), Ok(true));
         assert_eq!(reopened.replace(1, N2, Incarnation(0xC), disk), Ok(false), "it counts already");
-        let mut reopened = open(disk);
+        let mut reopened = open_registry(disk);
         assert_eq!(reopened.admit(NOW, NodeId(2), Incarnation(0xC), disk), Ok(()));
         assert!(
             reopened.admit(NOW, NodeId(2), Incarnation(0xA), disk).is_err(),
             "the old disk is refused for ever"
         );
         assert_eq!(
-            (reopened.incarnations.is_first(N2), reopened.incarnations.replaced()),
+            (reopened.incarnations.is_first(N2), reopened.incarnations.replacements()),
             (false, vec![report(0xC, 1)])
         );
     }
@@ -172,7 +173,7 @@ pub(crate) mod tests {
     #[test]
     fn the_higher_generation_wins() {
         let disk = &mut Disk::default();
-        let mut registry = open(disk);
+        let mut registry = open_registry(disk);
         registry.admit(NOW, N2, Incarnation(0xA), disk).expect("the first");
         assert!(
             !registry.merge(&report(0xF, 0), disk),
@@ -186,15 +187,15 @@ pub(crate) mod tests {
         );
         assert_eq!(registry.replace(1, N2, Incarnation(0xE), disk), Ok(true));
         assert_eq!(
-            registry.incarnations.replaced(),
+            registry.incarnations.replacements(),
             [report(0xE, 3)],
             "however early it is by this clock"
         );
         assert!(!registry.merge(&report(0xE, 4), disk), "the same one, let in elsewhere too");
-        assert_eq!(registry.incarnations.replaced(), [report(0xE, 4)]);
+        assert_eq!(registry.incarnations.replacements(), [report(0xE, 4)]);
         // The first incarnation that a node sees may itself be a replacement.
         let disk = &mut Disk::default();
-        let mut registry = open(disk);
+        let mut registry = open_registry(disk);
         registry.admit(NOW, N2, Incarnation(0xE), disk).expect("the first");
         assert!(
             registry.incarnations.is_first(N2)
@@ -207,15 +208,15 @@ pub(crate) mod tests {
     #[test]
     fn an_unannounced_replacement_yields_to_a_later_one() {
         let disk = &mut Disk::default();
-        let (mut lost, mut other) = (open(disk), open(disk));
+        let (mut lost, mut other) = (open_registry(disk), open_registry(disk));
         for registry in [&mut lost, &mut other] {
             registry.admit(NOW, N2, Incarnation(0xA), disk).expect("the first");
         }
         assert_eq!(lost.replace(1_700_000_000, N2, Incarnation(0xE), disk), Ok(true));
-        let mut back = open(disk);
+        let mut back = open_registry(disk);
         assert_eq!(other.replace(1_700_000_600, N2, Incarnation(0xC), disk), Ok(true));
-        assert!(!other.merge(&back.incarnations.replaced()[0], disk), "it is not believed");
-        assert!(back.merge(&other.incarnations.replaced()[0], disk), "it is told");
+        assert!(!other.merge(&back.incarnations.replacements()[0], disk), "it is not believed");
+        assert!(back.merge(&other.incarnations.replacements()[0], disk), "it is told");
         assert_eq!(back.admit(NOW, N2, Incarnation(0xC), disk), Ok(()));
         assert!(back.admit(NOW, N2, Incarnation(0xE), disk).is_err());
     }
@@ -223,7 +224,7 @@ pub(crate) mod tests {
     #[test]
     fn rejected_incarnations_are_listed_while_they_retry() {
         let disk = &mut Disk::default();
-        let mut registry = open(disk);
+        let mut registry = open_registry(disk);
         registry.admit(NOW, N2, Incarnation(0xA), disk).expect("the first");
         let refused =
             |registry: &Registry, at| registry.incarnations.refused(at).collect::<Vec<_>>();
@@ -241,7 +242,7 @@ pub(crate) mod tests {
     #[test]
     fn no_incarnation_is_accepted_while_the_disk_is_full() {
         let disk = &mut Disk::default();
-        let mut registry = open(disk);
+        let mut registry = open_registry(disk);
         registry.admit(NOW, N2, Incarnation(0xA), disk).expect("the first");
         disk.is_full = true;
         let n3 = NodeId(3);
@@ -251,7 +252,7 @@ pub(crate) mod tests {
         assert_eq!(registry.incarnations.known(n3), None);
         assert_eq!(registry.replace(1, N2, Incarnation(0xC), disk), Err(NoSpace { node: N2 }));
         assert!(!registry.merge(&report(0xC, 1), disk), "it is told again");
-        let reopened = open(disk);
+        let reopened = open_registry(disk);
         assert_eq!(
             (reopened.incarnations.known(N2), reopened.incarnations.known(n3)),
             (registry.incarnations.known(N2), None)
@@ -261,7 +262,7 @@ pub(crate) mod tests {
         disk.is_full = false;
         registry.admit(NOW, n3, Incarnation(0xB), disk).expect("there is room");
         assert!(registry.merge(&report(0xC, 1), disk));
-        let reopened = open(disk);
+        let reopened = open_registry(disk);
         assert_eq!(reopened.incarnations.to_string(), registry.incarnations.to_string());
     }
 }

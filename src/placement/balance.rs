@@ -117,7 +117,7 @@ impl ReplicaCounts {
         {
             self.replace(group, NodeId(0), node);
         }
-        while !policy.is_exempt(group.id)
+        while !policy.is_fixed(group.id)
             && let Some((crowd @ 1.., from)) = self.worst_member(group, policy)
             && let Some((_, to)) =
                 self.best_replacement(group, from, policy).filter(|it| it.0 < crowd)
@@ -171,7 +171,7 @@ impl ReplicaCounts {
         let mut fullest = emptiest.clone();
         fullest.sort_unstable_by_key(|&(count, node)| (Reverse(count), node));
         fullest.into_iter().find_map(|(most, from)| {
-            let is_there = |it: &GroupInfo| it.members.contains(&from) && !policy.is_exempt(it.id);
+            let is_there = |it: &GroupInfo| it.members.contains(&from) && !policy.is_fixed(it.id);
             let mut takers = emptiest.iter().take_while(|(count, _)| count + 1 < most).peekable();
             takers.peek()?;
             let there: Vec<_> = (0..groups.len()).filter(|&at| is_there(&groups[at])).collect();
@@ -214,11 +214,10 @@ pub(super) fn place_meta_group(
     }
 }
 
-/// The members among which a group's leader is chosen.
 fn leader_candidates(group: &GroupInfo, policy: &Policy) -> Vec<NodeId> {
     let leader = group.preferred_leader;
     let is_kept = policy.pinned.contains(&group.id) && group.members.contains(&leader);
-    if is_kept { vec![leader] } else { policy.electable(&group.members) }
+    if is_kept { vec![leader] } else { policy.electable_members(&group.members) }
 }
 
 /// Chooses preferred leaders so that the sum of the squared per-node leader counts is minimal, with the fewest leader
@@ -406,7 +405,7 @@ impl LeaderAssignment {
 /// The last edge of an augmenting path, by which a node gains one leadership.
 #[derive(Clone, Copy, Debug)]
 struct PathEdge {
-    /// The group that the node gains: the added one, or one whose leader gains another in exchange.
+    /// The group that the node now leads: the newly added group, or one whose old leader gets another group instead.
     group: usize,
     /// The path's net effect on the number of leader changes.
     leader_changes: i64,

@@ -6,7 +6,8 @@ use sunstar_base::limits::{ADDRESS_MAX, FIRST_NODES_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
 use super::{
-    Action, CatalogueChange, GROUPS_MAX, Layout, Losses, MapAmendment, NodeInfo, PolicyChange, Step,
+    Action, CatalogueChange, GROUPS_MAX, Layout, LostSlots, MapAmendment, NodeInfo, PolicyChange,
+    Step,
 };
 
 /// A change to the shard master's state.
@@ -49,7 +50,7 @@ pub enum Command {
         group: GroupId,
         /// The group's new members.
         members: Vec<NodeId>,
-        /// The group's `epoch` before the operator's change. A later member assignment in the map takes precedence.
+        /// The group's `members_epoch` before the operator's change. If the map has reassigned members since, the map wins.
         epoch: u64,
     },
     /// Makes the leader that an operator has chosen a group's preferred leader.
@@ -272,7 +273,7 @@ pub enum Reason {
         leader: NodeId,
     },
     /// The map was rebuilt after a lost quorum, by [`Master::reconcile`](super::Master::reconcile).
-    Recover(Losses),
+    Recover(LostSlots),
     /// The distribution of slots over groups was changed by [`Command::Arrange`].
     SetLayout(Layout),
     /// [`Command::SetPolicy`], with a human-readable description.

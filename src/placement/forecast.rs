@@ -34,7 +34,7 @@ const PIPELINED_COST: CommandCpuCost = CommandCpuCost { base_percent: 500, perce
 const MULTI_SLOT_COST: CommandCpuCost =
     CommandCpuCost { base_percent: 800, percent_per_group: 120 };
 
-/// The workload counts as a bulk load if this share of commands adds a key or `BULK_LOAD_BYTES`. A bulk load is
+/// The workload counts as a bulk load if this share of commands adds a key or `BULK_LOAD_BYTES` of data. A bulk load is
 /// temporary, and does not predict the later workload.
 const BULK_LOAD_PERCENT: u32 = 90;
 const BULK_LOAD_BYTES: u64 = 1 << 10;
@@ -91,9 +91,9 @@ pub struct Forecast {
     pub node: NodeId,
     /// The utilization of the busiest core.
     pub busy_percent: u32,
-    /// The capacity of all the node's cores, relative to their work when the busiest core is saturated.
+    /// The total capacity of the node's cores, as a percentage of their load when the busiest core is saturated.
     pub cores_percent: u32,
-    /// The capacity of the machine's CPUs, relative to their work when the busiest core is saturated.
+    /// The total capacity of the machine's CPUs, as a percentage of their load when the busiest core is saturated.
     pub cpus_percent: u32,
     /// An upper bound on the share of commands that use the hottest slot.
     pub hot_slot_percent: u32,
@@ -115,12 +115,12 @@ impl Forecast {
         let held = map.active().filter(|group| group.members.contains(&node));
         let homes: BTreeSet<_> = held.filter_map(|group| load.home_core(group.id)).collect();
         let cores_percent =
-            percent(homes.len() as u64 * u64::from(core.cpu), load.sum(|it| it.cpu));
+            percent_of(homes.len() as u64 * u64::from(core.cpu), load.sum(|it| it.cpu));
 
         let neighbours = loads.values().filter(|other| other.machine == load.machine);
         let used: u64 = neighbours.map(|other| other.sum(|it| it.cpu)).sum();
         let available = used + u64::from(load.spare_cpu);
-        let cpus_percent = percent(available * u64::from(busy_percent), used * 100);
+        let cpus_percent = percent_of(available * u64::from(busy_percent), used * 100);
 
         // The probability that two sampled commands use the same slot is the sum of the slots' squared traffic shares.
         let squares = (u64::from(core.repeats) * 10_000).checked_div(core.samples.into());
@@ -132,7 +132,8 @@ impl Forecast {
         let crossing_percent = capped_percent(multi_slot + pipelined, commands);
         let added = load.sum(|it| it.new_keys).max(load.sum(|it| it.new_bytes) / BULK_LOAD_BYTES);
 
-        let capacity = cores_percent.min(cpus_percent).min(percent(100, hot_slot_percent.into()));
+        let capacity =
+            cores_percent.min(cpus_percent).min(percent_of(100, hot_slot_percent.into()));
         let (crossing, groups) = (u64::from(crossing_percent), map.active().count() as u64);
         let several = u64::from(capped_percent(multi_slot, commands));
         let kinds = [
@@ -151,7 +152,7 @@ impl Forecast {
             hot_slot_percent,
             crossing_percent,
             loading_percent: capped_percent(added, commands),
-            throughput_percent: percent(capacity.into(), cost),
+            throughput_percent: percent_of(capacity.into(), cost),
         })
     }
 
@@ -169,7 +170,7 @@ impl Forecast {
     }
 
     /// Returns each of the forecast's percentages with its name.
-    pub const fn percentages(&self) -> [(&'static str, u32); 7] {
+    pub const fn named_percentages(&self) -> [(&'static str, u32); 7] {
         [
             ("busy", self.busy_percent),
             ("cores", self.cores_percent),
@@ -189,7 +190,7 @@ impl fmt::Display for Forecast {
         if self.busy_percent < SATURATED_PERCENT {
             return write!(f, "{verdict} ({}: busy {}%)", self.node, self.busy_percent);
         }
-        let figures = self.percentages().map(|(name, percent)| format!("{name} {percent}%"));
+        let figures = self.named_percentages().map(|(name, percent)| format!("{name} {percent}%"));
         write!(f, "{verdict} ({}: {})", self.node, figures.join(", "))
     }
 }
@@ -221,22 +222,22 @@ fn busiest_owner(map: &ShardMap, loads: &BTreeMap<NodeId, NodeLoad>) -> Option<(
     cores.max_by_key(|(_, core)| core.busy_micros())
 }
 
-fn percent(part: u64, whole: u64) -> u32 {
+fn percent_of(part: u64, whole: u64) -> u32 {
     u32::try_from(part.saturating_mul(100) / whole.max(1)).unwrap_or(u32::MAX)
 }
 
 /// Returns a percentage capped at 100: counters are read at different moments, so `part` may exceed `whole`.
 fn capped_percent(part: u64, whole: u64) -> u32 {
-    percent(part, whole).min(100)
+    percent_of(part, whole).min(100)
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::gathering::tests::gathered;
+    use crate::gathering::tests::consolidated_master;
 
     /// Returns the load of a node on its own machine, where random single-key commands saturate the core of g1.
-    pub(crate) fn busy(node: u32, smp: u32) -> NodeLoad {
+    pub(crate) fn saturated_load(node: u32, smp: u32) -> NodeLoad {
         let mut cores = vec![CoreLoad { cpu: 50_000, ..CoreLoad::default() }; smp as usize];
         cores[1 % smp as usize] =
             CoreLoad { cpu: 950_000, commands: 10_000, samples: 500, ..CoreLoad::default() };
@@ -246,9 +247,9 @@ pub(crate) mod tests {
     /// Whether three saturated nodes should spread their slots, after `change` is applied to each load.
     fn spreads(smp: u32, change: fn(&mut NodeLoad)) -> bool {
         let mut loads: BTreeMap<_, _> =
-            (1..=3_u32).map(|id| (NodeId(id.into()), busy(id, smp))).collect();
+            (1..=3_u32).map(|id| (NodeId(id.into()), saturated_load(id, smp))).collect();
         loads.values_mut().for_each(change);
-        Forecast::from_loads(gathered(3, smp).latest(), &loads)
+        Forecast::from_loads(consolidated_master(3, smp).latest(), &loads)
             .is_some_and(|it| it.reason_not_to_spread().is_none())
     }
 

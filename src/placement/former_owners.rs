@@ -39,8 +39,8 @@ impl ShardMap {
         named
     }
 
-    /// Returns the owner of `slot` before `group`, walking back from the newest and visiting each listed group once.
-    /// Returns `None` if `group` is the oldest recorded owner or not an owner.
+    /// Returns the owner of `slot` before `group`, walking back from the current owner and visiting each listed group
+    /// once. Returns `None` if `group` is the oldest recorded owner or not an owner.
     pub fn owner_before(&self, slot: Slot, group: GroupId) -> Option<GroupId> {
         let formers = self.handovers().rev().filter_map(|handover| handover.former_owner(slot));
         let mut named = BTreeSet::new();
@@ -82,14 +82,14 @@ mod tests {
 
     const SLOT: Slot = Slot::new(7).expect("a slot");
     const OTHER_SLOT: Slot = Slot::new(9_000).expect("a slot");
-    const GROUPS: u32 = 4;
+    const GROUP_COUNT: u32 = 4;
 
-    fn master() -> Master {
-        Master::new(ShardMap::initial(vec![node(1)], GROUPS).expect("valid"))
+    fn new_master() -> Master {
+        Master::new(ShardMap::initial(vec![node(1)], GROUP_COUNT).expect("valid"))
     }
 
     /// Moves `slot` to group `to`, unless that group already owns it.
-    fn move_to(master: &mut Master, slot: Slot, to: u32) {
+    fn move_slot(master: &mut Master, slot: Slot, to: u32) {
         _ = master.apply(&Command::Move { slots: vec![slot], to: GroupId(to) }, WallTime(0));
     }
 
@@ -97,8 +97,8 @@ mod tests {
     struct Model {
         master: Master,
         epochs: Vec<u64>,
-        holder: GroupId,
-        /// The epoch in which `holder` received the slot.
+        owner: GroupId,
+        /// The epoch in which `owner` received the slot.
         epoch: u64,
     }
 
@@ -108,7 +108,7 @@ mod tests {
         }
 
         /// Returns the slot's owners before and in `epoch`.
-        fn owners(&self, epoch: u64) -> (GroupId, GroupId) {
+        fn slot_owners(&self, epoch: u64) -> (GroupId, GroupId) {
             let of = |epoch| self.master.map_at(epoch).map(|map| map.group_of(SLOT));
             let is = of(epoch).expect("remembered");
             (of(epoch - 1).unwrap_or(is), is)
@@ -116,22 +116,22 @@ mod tests {
 
         /// Advances a random group by one step, if it can proceed.
         fn advance_one_group(&mut self, random: &mut fastrand::Rng) {
-            let group = GroupId(random.u32(1..=GROUPS));
+            let group = GroupId(random.u32(1..=GROUP_COUNT));
             let epoch = self.epoch(group);
-            let (was, is) = self.owners(epoch);
+            let (was, is) = self.slot_owners(epoch);
             if was != is && [was, is].contains(&group) && epoch > self.epoch {
-                if self.holder == was && [was, is].map(|group| self.epoch(group)) == [epoch; 2] {
-                    (self.holder, self.epoch) = (is, epoch);
+                if self.owner == was && [was, is].map(|group| self.epoch(group)) == [epoch; 2] {
+                    (self.owner, self.epoch) = (is, epoch);
                 }
             } else if epoch < self.master.latest().epoch {
                 self.epochs[group.0 as usize - 1] += 1;
             }
         }
 
-        /// Returns where `group` redirects when it lacks the slot.
+        /// Returns the group to which `group` redirects requests when it lacks the slot.
         fn redirect_from(&self, group: GroupId) -> GroupId {
             let epoch = self.epoch(group);
-            match self.owners(epoch) {
+            match self.slot_owners(epoch) {
                 (was, is) if was != is && is == group && epoch > self.epoch => was,
                 _ => self.master.latest().redirect_target(SLOT, group, epoch).expect("remembered"),
             }
@@ -143,19 +143,20 @@ mod tests {
         let (mut far, mut newest_is_wrong) = (0, 0);
         for seed in 0..200 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let master = master();
-            let holder = master.latest().group_of(SLOT);
-            let mut world = Model { master, epochs: vec![1; GROUPS as usize], holder, epoch: 1 };
+            let master = new_master();
+            let owner = master.latest().group_of(SLOT);
+            let mut world =
+                Model { master, epochs: vec![1; GROUP_COUNT as usize], owner, epoch: 1 };
             for _ in 0..100 {
                 if random.u32(0..4) == 0 && world.master.latest().epoch < 12 {
                     let slot = if random.u32(0..4) == 0 { OTHER_SLOT } else { SLOT };
-                    move_to(&mut world.master, slot, random.u32(1..=GROUPS));
+                    move_slot(&mut world.master, slot, random.u32(1..=GROUP_COUNT));
                 }
                 world.advance_one_group(&mut random);
-                newest_is_wrong += u32::from(world.master.latest().group_of(SLOT) != world.holder);
-                for first in (1..=GROUPS).map(GroupId) {
+                newest_is_wrong += u32::from(world.master.latest().group_of(SLOT) != world.owner);
+                for first in (1..=GROUP_COUNT).map(GroupId) {
                     let (mut asked, mut hops) = (first, 0);
-                    while asked != world.holder {
+                    while asked != world.owner {
                         asked = world.redirect_from(asked);
                         hops += 1;
                         assert!(hops <= 13, "seed {seed}: from {first} in a circle");
@@ -169,9 +170,9 @@ mod tests {
 
     #[test]
     fn old_handovers_are_dropped() {
-        let mut master = master();
+        let mut master = new_master();
         for turn in 0..2 * HANDOVERS_KEPT as u64 {
-            move_to(&mut master, SLOT, u32::try_from(turn % 2).expect("small") + 2);
+            move_slot(&mut master, SLOT, u32::try_from(turn % 2).expect("small") + 2);
         }
         let map = master.latest();
         assert_eq!(map.handovers().count(), HANDOVERS_KEPT);
@@ -186,9 +187,9 @@ mod tests {
 
     #[test]
     fn invalid_handovers_are_rejected() {
-        let mut master = master();
-        move_to(&mut master, SLOT, 2);
-        move_to(&mut master, SLOT, 3);
+        let mut master = new_master();
+        move_slot(&mut master, SLOT, 2);
+        move_slot(&mut master, SLOT, 3);
         let parts = master.latest().to_parts();
         let harms: [fn(&mut Vec<Handover>); 7] = [
             |list| list[1].epoch = 4,

@@ -19,12 +19,14 @@ impl Layout {
     pub fn owners_after(self, map: &ShardMap) -> Option<Vec<GroupId>> {
         let all = || map.active().map(|group| group.id).collect();
         let owners = match self {
-            Self::Gathered | Self::Pinned => return Some(fewest_owners(map, &[])),
+            Self::Gathered | Self::Pinned => return Some(fewest_owner_groups(map, &[])),
             Self::Spread => return Some(all()),
-            Self::New if map.has_initial_owners() => fewest_owners(map, &[]),
+            Self::New if map.has_initial_owners() => fewest_owner_groups(map, &[]),
             // `Widened` distributes by slot count, which would undo an earlier balancing by bytes.
             Self::Widened if map.layout == Self::Balanced => return None,
-            Self::Widened if map.layout.is_automatic() => fewest_owners(map, &map.owning_groups()),
+            Self::Widened if map.layout.is_automatic() => {
+                fewest_owner_groups(map, &map.owning_groups())
+            }
             Self::Outgrown { .. } if map.layout.is_automatic() => all(),
             _ => return None,
         };
@@ -35,7 +37,7 @@ impl Layout {
 /// Returns `kept` plus the fewest other groups needed to fill the nodes evenly, ascending.
 ///
 /// Greedily picks the group whose members hold the least so far. No replica moves.
-fn fewest_owners(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
+fn fewest_owner_groups(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
     let (all, counts) = (NodeCoverage::from_groups(map.active()), map.slot_counts());
     let (chosen, mut others): (Vec<_>, Vec<_>) = map.active().partition(|it| kept.contains(&it.id));
     let mut cover = NodeCoverage::from_groups(chosen);
@@ -113,15 +115,15 @@ pub(crate) mod tests {
         }
     }
 
-    pub(crate) fn gathered(nodes: u32, cores: u32) -> Master {
+    pub(crate) fn consolidated_master(nodes: u32, cores: u32) -> Master {
         let map = ShardMap::initial((1..=nodes.into()).map(node).collect(), nodes * cores);
         let mut master = Master::new(map.unwrap());
-        arrange(&mut master, Layout::New).unwrap();
+        apply_layout(&mut master, Layout::New).unwrap();
         master
     }
 
     /// Applies `layout`, and returns the number of groups that own slots.
-    fn arrange(master: &mut Master, layout: Layout) -> Result<usize, Refusal> {
+    fn apply_layout(master: &mut Master, layout: Layout) -> Result<usize, Refusal> {
         master.apply(&Command::Arrange(layout), WallTime(0))?;
         Ok(master.latest().owning_groups().len())
     }
@@ -129,20 +131,20 @@ pub(crate) mod tests {
     #[test]
     fn a_new_cluster_uses_as_few_groups_as_fill_its_nodes() {
         for (nodes, owners) in [(1, 1), (2, 1), (3, 1), (4, 4), (5, 5), (6, 2), (9, 3)] {
-            let mut master = gathered(nodes, 4);
+            let mut master = consolidated_master(nodes, 4);
             assert_eq!(master.latest().owning_groups().len(), owners, "{nodes} nodes");
-            assert_eq!(arrange(&mut master, Layout::Widened), Err(Refusal::NoChange));
+            assert_eq!(apply_layout(&mut master, Layout::Widened), Err(Refusal::NoChange));
         }
     }
 
     #[test]
     fn a_fourth_node_gets_its_share_and_a_third_changes_nothing() {
-        let mut master = gathered(2, 6);
+        let mut master = consolidated_master(2, 6);
         for (id, owners) in [(3, Err(Refusal::NoChange)), (4, Ok(4))] {
             master.apply(&Command::AddNode(node(id)), WallTime(0)).unwrap();
-            assert_eq!(arrange(&mut master, Layout::Widened), owners);
+            assert_eq!(apply_layout(&mut master, Layout::Widened), owners);
         }
-        assert_eq!(arrange(&mut master, SATURATED), Ok(12));
+        assert_eq!(apply_layout(&mut master, SATURATED), Ok(12));
         let layouts = [1, 2, 4, 5, 6].map(|epoch| master.map_at(epoch).unwrap().layout);
         assert_eq!(layouts, [Layout::Manual, Layout::New, Layout::New, Layout::Widened, SATURATED]);
     }
@@ -151,23 +153,23 @@ pub(crate) mod tests {
     fn the_cluster_never_overrides_an_operator() {
         let moved = Command::Move { slots: vec![Slot::default()], to: GroupId(2) };
         for command in [moved, Command::Arrange(Layout::Pinned), Command::Arrange(Layout::Spread)] {
-            let mut master = gathered(3, 2);
+            let mut master = consolidated_master(3, 2);
             master.apply(&command, WallTime(0)).unwrap();
             for step in [Layout::New, Layout::Widened, SATURATED] {
-                assert_eq!(arrange(&mut master, step), Err(Refusal::NoChange), "{command:?}");
+                assert_eq!(apply_layout(&mut master, step), Err(Refusal::NoChange), "{command:?}");
             }
-            assert_eq!(arrange(&mut master, Layout::Gathered), Ok(1));
-            assert_eq!(arrange(&mut master, Layout::Gathered), Err(Refusal::NoChange));
-            assert_eq!(arrange(&mut master, SATURATED), Ok(6));
+            assert_eq!(apply_layout(&mut master, Layout::Gathered), Ok(1));
+            assert_eq!(apply_layout(&mut master, Layout::Gathered), Err(Refusal::NoChange));
+            assert_eq!(apply_layout(&mut master, SATURATED), Ok(6));
         }
     }
 
     #[test]
     fn slots_consolidate_in_the_group_that_owns_the_most() {
-        let mut master = gathered(3, 1);
+        let mut master = consolidated_master(3, 1);
         let moved = Command::Move { slots: Slot::all().skip(9).collect(), to: GroupId(3) };
         master.apply(&moved, WallTime(0)).unwrap();
-        arrange(&mut master, Layout::Pinned).unwrap();
+        apply_layout(&mut master, Layout::Pinned).unwrap();
         assert_eq!(master.latest().owning_groups(), [GroupId(3)]);
     }
 }

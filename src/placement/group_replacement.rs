@@ -56,7 +56,7 @@ impl Master {
     }
 }
 
-/// Places the new group at index `at` across zones, on the `takers` that hold the fewest earlier groups.
+/// Spreads the new group at index `at` across zones, on the nodes in `takers` that hold the fewest earlier groups.
 fn place(map: &mut ShardMap, at: usize, policy: &Policy, takers: &[NodeId]) -> Option<()> {
     let (earlier, mut members) = (&map.groups[..at], Vec::new());
     let held = |node| earlier.iter().filter(|it| it.members.contains(&node)).count();
@@ -67,7 +67,7 @@ fn place(map: &mut ShardMap, at: usize, policy: &Policy, takers: &[NodeId]) -> O
     }
     members.sort_unstable();
     let led = |node: &NodeId| earlier.iter().filter(|it| it.preferred_leader == *node).count();
-    let leader = policy.electable(&members).into_iter().min_by_key(led)?;
+    let leader = policy.electable_members(&members).into_iter().min_by_key(led)?;
     (map.groups[at].members, map.groups[at].preferred_leader) = (members, leader);
     Some(())
 }

@@ -38,11 +38,11 @@ pub struct Change {
     /// The data groups and lanes that were added, removed or modified.
     pub groups: ListDiff<GroupInfo, GroupId>,
     /// The meta group's previous entry, if it changed.
-    pub meta: Option<GroupInfo>,
+    pub old_meta_group: Option<GroupInfo>,
     /// The nodes that started or stopped draining.
-    pub draining: Vec<NodeId>,
+    pub drain_diff: Vec<NodeId>,
     /// The groups that started or stopped leaving.
-    pub leaving: Vec<GroupId>,
+    pub toggled_leaving: Vec<GroupId>,
     /// The layout before the change.
     pub layout: Layout,
 }
@@ -53,7 +53,7 @@ pub struct ListDiff<T, K> {
     /// The IDs of the added items, ascending.
     pub new: Vec<K>,
     /// The previous values of removed or modified items, ascending.
-    pub old: Vec<T>,
+    pub old_items: Vec<T>,
 }
 
 impl Change {
@@ -72,9 +72,9 @@ impl Change {
             ranges: former_owners(before, after),
             nodes: ListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
             groups: ListDiff::from_lists(&before.all_ids(), &after.all_ids(), |group| group.id),
-            meta: (before.meta != after.meta).then(|| before.meta.clone()),
-            draining: before.draining.symmetric_difference(&after.draining).copied().collect(),
-            leaving: before.leaving.symmetric_difference(&after.leaving).copied().collect(),
+            old_meta_group: (before.meta != after.meta).then(|| before.meta.clone()),
+            drain_diff: before.draining.symmetric_difference(&after.draining).copied().collect(),
+            toggled_leaving: before.leaving.symmetric_difference(&after.leaving).copied().collect(),
         }
     }
 
@@ -88,12 +88,12 @@ impl Change {
         let in_reason = match &self.reason {
             Reason::Leave { groups } => groups.len(),
             Reason::Recover(losses) => {
-                losses.maybe_stale.len() + losses.emptied.len() + losses.partly_applied.len()
+                losses.maybe_stale.len() + losses.emptied_slots.len() + losses.partly_applied.len()
             }
             _ => 0,
         };
-        let slots = self.ranges.len() + self.leaving.len() + in_reason;
-        slots + self.nodes.item_count() + self.groups.item_count() + self.draining.len()
+        let slots = self.ranges.len() + self.toggled_leaving.len() + in_reason;
+        slots + self.nodes.item_count() + self.groups.item_count() + self.drain_diff.len()
     }
 
     /// Reverts `map` to the previous epoch, which also validates a change received from another node. After an error,
@@ -105,9 +105,9 @@ impl Change {
         map.handovers.undo(map.epoch);
         map.epoch -= 1;
         map.layout = self.layout;
-        toggle_membership(&mut map.draining, &self.draining);
-        toggle_membership(&mut map.leaving, &self.leaving);
-        if let Some(meta) = &self.meta {
+        toggle_membership(&mut map.draining, &self.drain_diff);
+        toggle_membership(&mut map.leaving, &self.toggled_leaving);
+        if let Some(meta) = &self.old_meta_group {
             map.meta = meta.clone();
         }
         let done = self.restore_lists(map).and_then(|()| self.restore_owners(map));
@@ -125,7 +125,7 @@ impl Change {
             self.groups.restore(&mut listed, |group| group.id)?;
             (map.groups, map.lanes) = checked_groups(listed, &map.nodes).ok()?;
         }
-        if !self.nodes.is_empty() || self.meta.is_some() {
+        if !self.nodes.is_empty() || self.old_meta_group.is_some() {
             check_members(&mut map.meta, &node_ids(&map.nodes)).ok()?;
         }
         (map.meta.id == META && map.check_draining_and_leaving().is_ok()).then_some(())
@@ -177,16 +177,16 @@ impl<T: Clone + PartialEq, K: Copy + Ord> ListDiff<T, K> {
             |item: &&T| find(after, id(item)).is_none_or(|place| after[place] != **item);
         Self {
             new: after.iter().map(&id).filter(is_new).collect(),
-            old: before.iter().filter(is_otherwise).cloned().collect(),
+            old_items: before.iter().filter(is_otherwise).cloned().collect(),
         }
     }
 
     fn is_empty(&self) -> bool {
-        self.new.is_empty() && self.old.is_empty()
+        self.new.is_empty() && self.old_items.is_empty()
     }
 
     fn item_count(&self) -> usize {
-        self.new.len() + self.old.len()
+        self.new.len() + self.old_items.len()
     }
 
     /// Reverts `list` to its previous contents. Returns `None` if an added item is missing from it.
@@ -196,7 +196,7 @@ impl<T: Clone + PartialEq, K: Copy + Ord> ListDiff<T, K> {
         if length - list.len() != self.new.len() {
             return None;
         }
-        for item in &self.old {
+        for item in &self.old_items {
             match list.binary_search_by_key(&id(item), &id) {
                 Ok(place) => list[place] = item.clone(),
                 Err(place) => list.insert(place, item.clone()),
@@ -208,11 +208,10 @@ impl<T: Clone + PartialEq, K: Copy + Ord> ListDiff<T, K> {
 
 impl<T, K> Default for ListDiff<T, K> {
     fn default() -> Self {
-        Self { new: Vec::new(), old: Vec::new() }
+        Self { new: Vec::new(), old_items: Vec::new() }
     }
 }
 
-/// The retained changes of the shard map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct MapHistory {
     /// Consecutive changes, oldest first; fewer than `EPOCHS_MAX`.

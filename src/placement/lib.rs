@@ -45,7 +45,7 @@ pub use bounds::{FIRST_EPOCH, GROUPS_MAX, META, REPLICAS};
 pub use catalogue::{
     BACKUPS_MAX, BackupAccess, BackupCandidates, BackupEntry, BackupName, BackupRunner,
     BackupStatus, Catalogue, CatalogueChange, Criteria, Failure, RESTORING_ERROR, Schedule, Stage,
-    StoredBackup, duration, has_ignored_suffix,
+    StoredBackup, format_duration, has_ignored_suffix,
 };
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;
@@ -61,7 +61,7 @@ pub use planning::{
 };
 pub use policy::{Overrides, Policy, PolicyChange, REPLICA_COUNTS, ZoneExposure, check_zone};
 pub use ranges::SlotRange;
-pub use reconciliation::{HeldRange, Losses, Reconciliation, SlotInventory, State, slots_text};
+pub use reconciliation::{HeldRange, LostSlots, Reconciliation, SlotInventory, State, slots_text};
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap};
 pub use step::{Action, Step};
 pub use tasks::Tasks;

@@ -19,14 +19,13 @@ use sunstar_base::{ClusterVersion, GroupId, UserTable, WallTime};
 use super::draft::MapDraft;
 use super::history::MapHistory;
 use super::{
-    Catalogue, CatalogueChange, Change, Command, GroupInfo, Losses, MapParts, PlacementError,
+    Catalogue, CatalogueChange, Change, Command, GroupInfo, LostSlots, MapParts, PlacementError,
     Policy, Reason, Refusal, ShardMap,
 };
 
 /// The shard master's replicated state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
-    /// The latest shard map.
     map: ShardMap,
     /// The changes that led to `map`.
     history: MapHistory,
@@ -168,7 +167,7 @@ impl Master {
         newest: ShardMap,
         epoch: u64,
         abandoned: &[GroupId],
-        losses: Losses,
+        losses: LostSlots,
         at: WallTime,
     ) -> Result<u64, Refusal> {
         if newest.epoch < self.map.epoch || epoch <= newest.epoch {

@@ -41,7 +41,7 @@ impl Planner {
 
     /// Returns the layout to change to now, if any. `is_settled` means that no slot or replica is moving, so all load
     /// comes from clients.
-    pub fn review(&mut self, now: Time, master: &Master, is_settled: bool) -> Option<Layout> {
+    pub fn next_layout(&mut self, now: Time, master: &Master, is_settled: bool) -> Option<Layout> {
         if now < self.next_review_at {
             return None;
         }
@@ -72,8 +72,8 @@ mod tests {
     use sunstar_base::WallTime;
 
     use super::*;
-    use crate::forecast::tests::busy;
-    use crate::gathering::tests::{gathered, node};
+    use crate::forecast::tests::saturated_load;
+    use crate::gathering::tests::{consolidated_master, node};
     use crate::{Command, Master};
 
     /// Simulates a minute, and returns each layout change with its second. `load` gives a node's report at a second.
@@ -87,7 +87,7 @@ mod tests {
             for (id, load) in (1..=4).filter_map(|id| Some((id, load(second, id)?))) {
                 planner.record_load(now, NodeId(id.into()), load);
             }
-            if let Some(step) = planner.review(now, &master, true) {
+            if let Some(step) = planner.next_layout(now, &master, true) {
                 master.apply(&Command::Arrange(step), WallTime(0)).unwrap();
                 steps.push((second, step.name()));
             }
@@ -97,24 +97,27 @@ mod tests {
 
     #[test]
     fn steady_load_spreads_the_slots_once() {
-        assert_eq!(layout_changes(gathered(3, 4), |_, id| Some(busy(id, 4))), [(6, "outgrown")]);
+        assert_eq!(
+            layout_changes(consolidated_master(3, 4), |_, id| Some(saturated_load(id, 4))),
+            [(6, "outgrown")]
+        );
     }
 
     #[test]
     fn load_spikes_and_silent_nodes_do_not_spread_slots() {
-        let bursts = |second, id| Some(busy(id, if second % 8 == 0 { 1 } else { 4 }));
-        assert_eq!(layout_changes(gathered(3, 4), bursts), []);
+        let bursts = |second, id| Some(saturated_load(id, if second % 8 == 0 { 1 } else { 4 }));
+        assert_eq!(layout_changes(consolidated_master(3, 4), bursts), []);
         assert_eq!(
-            layout_changes(gathered(3, 4), |second, id| (id != 3 || second == 0)
-                .then(|| busy(id, 4))),
+            layout_changes(consolidated_master(3, 4), |second, id| (id != 3 || second == 0)
+                .then(|| saturated_load(id, 4))),
             []
         );
     }
 
     #[test]
     fn adding_a_node_does_not_spread_slots() {
-        let mut master = gathered(3, 4);
+        let mut master = consolidated_master(3, 4);
         master.apply(&Command::AddNode(node(4)), WallTime(0)).unwrap();
-        assert_eq!(layout_changes(master, |_, id| Some(busy(id, 1))), []);
+        assert_eq!(layout_changes(master, |_, id| Some(saturated_load(id, 1))), []);
     }
 }

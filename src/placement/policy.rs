@@ -13,8 +13,7 @@ use super::{REPLICAS, ShardMap};
 /// The supported replica counts. An even count tolerates no more failures than the odd count below it.
 pub const REPLICA_COUNTS: [u8; 4] = [1, 3, 5, 7];
 
-/// The maximum length of a zone's name, in bytes.
-const ZONE_MAX: usize = 63;
+const ZONE_NAME_BYTES_MAX: usize = 63;
 
 /// How many seconds a new cluster waits before it replaces a node that is down.
 const REPLACE_AFTER_S: u32 = 300;
@@ -38,7 +37,7 @@ pub struct Policy {
     pub flags: Overrides,
     /// Each node's zone. A node without an entry counts as its own zone.
     pub zones: BTreeMap<NodeId, String>,
-    /// Nodes under maintenance: they are not replaced, and get nothing new.
+    /// Nodes under maintenance: they are not replaced, and get no new replicas.
     pub away: BTreeSet<NodeId>,
     /// Nodes that were replaced after a failure. They get no replicas until they return.
     pub lost: BTreeSet<NodeId>,
@@ -178,14 +177,14 @@ impl Policy {
     }
 
     /// Returns the members in the preferred leader zone, or all members if none is in it.
-    pub(super) fn electable(&self, members: &[NodeId]) -> Vec<NodeId> {
+    pub(super) fn electable_members(&self, members: &[NodeId]) -> Vec<NodeId> {
         let is_there = |node: &NodeId| self.zones.get(node) == Some(&self.leader_zone);
         let there: Vec<_> = members.iter().copied().filter(is_there).collect();
         if there.is_empty() { members.to_vec() } else { there }
     }
 
     /// Whether `group` is exempt from balancing, because it is pinned or was placed manually.
-    pub(super) fn is_exempt(&self, group: GroupId) -> bool {
+    pub(super) fn is_fixed(&self, group: GroupId) -> bool {
         self.pinned.contains(&group) || self.handled.contains(&group)
     }
 
@@ -227,8 +226,10 @@ impl Policy {
 /// If the name is invalid. The message describes valid names.
 pub fn check_zone(name: &str) -> Result<(), String> {
     let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:".contains(letter);
-    if (1..=ZONE_MAX).contains(&name.len()) && name.chars().all(is_plain) {
+    if (1..=ZONE_NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_plain) {
         return Ok(());
     }
-    Err(format!("a zone's name has 1 to {ZONE_MAX} bytes of letters, digits and - _ . / :"))
+    Err(format!(
+        "a zone's name has 1 to {ZONE_NAME_BYTES_MAX} bytes of letters, digits and - _ . / :"
+    ))
 }

@@ -21,7 +21,7 @@ use super::{META, ShardMap, SlotRange};
 /// The state of a group's copy of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// An outdated copy from a complete round of an incoming migration. Used only if no group holds the slot itself.
+    /// An outdated copy from a finished copy pass of an incoming migration. Used only if no group holds the slot.
     Copied,
     /// The group has handed the slot over, but has not deleted its copy yet.
     Frozen,
@@ -55,11 +55,11 @@ pub struct SlotInventory {
 
 /// The slots that may have lost data in a recovery, ascending, each with its new owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Losses {
+pub struct LostSlots {
     /// Slots that may have lost writes.
     pub maybe_stale: Vec<SlotRange>,
     /// Slots of which no copy is left, and which restart empty.
-    pub emptied: Vec<SlotRange>,
+    pub emptied_slots: Vec<SlotRange>,
     /// Slots of cross-group transactions that may be partly applied. The slots themselves may have lost nothing.
     pub partly_applied: Vec<SlotRange>,
 }
@@ -70,7 +70,7 @@ pub struct Reconciliation {
     /// The owner of every slot, ascending.
     pub owners: Vec<SlotRange>,
     /// The data that may have been lost.
-    pub losses: Losses,
+    pub losses: LostSlots,
 }
 
 /// One group's copy of one slot.
@@ -108,10 +108,10 @@ impl Reconciliation {
             runs
         };
         let maybe_stale = runs_where(|claim| claim.is_some_and(SlotCopy::may_lack_writes));
-        let emptied = runs_where(|claim| claim.is_none());
+        let emptied_slots = runs_where(|claim| claim.is_none());
         Self {
             owners: runs_where(|_| true),
-            losses: Losses { maybe_stale, emptied, partly_applied: Vec::new() },
+            losses: LostSlots { maybe_stale, emptied_slots, partly_applied: Vec::new() },
         }
     }
 
@@ -120,7 +120,7 @@ impl Reconciliation {
         self.owners[self.owners.partition_point(|run| run.1 < slot.number())].2
     }
 
-    /// Records `slots` in [`Losses::partly_applied`].
+    /// Records `slots` in [`LostSlots::partly_applied`].
     pub fn set_partly_applied(&mut self, slots: &SlotSet) {
         let keeper = |slot| if slots.contains(slot) { self.owner_of(slot) } else { META };
         self.losses.partly_applied = owner_ranges(&Slot::all().map(keeper).collect::<Vec<_>>());
@@ -157,10 +157,11 @@ pub fn slots_text(runs: impl IntoIterator<Item = (u16, u16)>) -> String {
     if texts.is_empty() { "none".to_owned() } else { texts.join(",") }
 }
 
-impl std::fmt::Display for Losses {
+impl std::fmt::Display for LostSlots {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [doubted, emptied, torn] = [&self.maybe_stale, &self.emptied, &self.partly_applied]
-            .map(|runs| slots_text(runs.iter().map(|run| (run.0, run.1))));
+        let [doubted, emptied, torn] =
+            [&self.maybe_stale, &self.emptied_slots, &self.partly_applied]
+                .map(|runs| slots_text(runs.iter().map(|run| (run.0, run.1))));
         write!(
             f,
             "slots that may have lost writes: {doubted}; slots that lost all data: {emptied}"
@@ -189,7 +190,7 @@ mod tests {
         let (two, three) = (inventory(0), inventory(1));
         let all = Reconciliation::new(&[(GroupId(2), &two), (GroupId(3), &three)].into(), &map);
         let find = |runs: &[SlotRange]| runs.iter().find(|it| (it.0..=it.1).contains(&7)).copied();
-        assert_eq!(find(&all.losses.emptied).is_some(), copies == [None, None]);
+        assert_eq!(find(&all.losses.emptied_slots).is_some(), copies == [None, None]);
         (find(&all.owners).expect("each has one").2.0, find(&all.losses.maybe_stale).is_some())
     }
 

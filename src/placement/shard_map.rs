@@ -29,7 +29,7 @@ pub struct GroupInfo {
     pub id: GroupId,
     /// The nodes with a replica, ascending.
     pub members: Vec<NodeId>,
-    /// The member that should lead while all is well, so that leaders are spread.
+    /// The member that should lead in a healthy cluster, chosen so that leaders are spread over the nodes.
     pub preferred_leader: NodeId,
     /// The group's initial members, ascending. Some may have left the cluster.
     pub founders: Vec<NodeId>,
@@ -208,7 +208,7 @@ impl ShardMap {
         if id == META { Some(&mut self.meta) } else { Some(&mut self.groups[position?]) }
     }
 
-    /// Whether a draining node is still a member of a group, which only an `MapAmendment` can cause.
+    /// Whether a draining node is still a member of a group, which only a `MapAmendment` can cause.
     pub(super) fn has_drained_members(&self) -> bool {
         self.all_groups().flat_map(|group| &group.members).any(|node| self.draining.contains(node))
     }
@@ -265,7 +265,7 @@ impl ShardMap {
         self.groups.iter().filter(|group| !self.leaving.contains(&group.id))
     }
 
-    /// The slots as runs of one owner each, ascending: first slot, last slot (included), owner.
+    /// Returns the slot ranges in ascending order: first slot, last slot (inclusive) and owner.
     pub fn ranges(&self) -> Vec<SlotRange> {
         owner_ranges(&self.slots)
     }

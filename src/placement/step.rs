@@ -2,7 +2,6 @@
 
 use sunstar_base::{GroupId, Incarnation, NodeId};
 
-/// The maximum length of a step's description in the history, in bytes.
 pub(super) const DESCRIPTION_BYTES_MAX: usize = 256;
 
 /// An automatic repair or balancing step, as it is logged.
@@ -24,7 +23,7 @@ pub enum Action {
         /// Each changed group with its new members, ascending.
         groups: Vec<(GroupId, Vec<NodeId>)>,
         /// Nodes that count as replaced from now on.
-        lost: Vec<NodeId>,
+        lost_nodes: Vec<NodeId>,
     },
     /// Gives a replaced node that has returned its share of the replicas again.
     ReinstateNode(NodeId),

@@ -11,11 +11,11 @@ pub struct Tasks {
     pub readmit: Vec<NodeId>,
     /// The location below which to take a backup.
     pub back_up: Option<String>,
-    /// Whether another node cannot find its backups. If so, a directory without earlier backups must not be used.
+    /// Whether another node failed to find its earlier backups. If so, do not back up into a directory that has none.
     pub doubts_directory: bool,
-    /// If set, reconcile the catalogue with the store and delete expired backups. Holds the time of the last success.
+    /// The time of the last successful backup. If set, sync the catalogue with the store and delete expired backups.
     pub tidy: Option<u64>,
-    /// Backups that a shard master of release 0.1.3 wants deleted. Ignored, because it has verified no later backup.
+    /// Backups that a 0.1.3 shard master asks to delete. Ignored, because that release does not verify newer backups.
     pub delete: Vec<String>,
 }
 

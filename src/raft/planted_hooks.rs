@@ -20,7 +20,6 @@ impl Raft {
 }
 
 impl RaftConfig {
-    /// Whether the planted `bug` is enabled.
     #[cfg(feature = "planted-bugs")]
     pub(crate) fn has_bug(&self, bug: Bug) -> bool {
         cfg!(debug_assertions) && self.planted == Some(bug)

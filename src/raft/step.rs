@@ -61,7 +61,7 @@ impl Raft {
         if let MessageBody::Survey { request } = message.body
             && message.from == self.config.node
         {
-            return self.handle_durability_token(request, output);
+            return self.handle_hard_state_synced(request, output);
         }
         if !self.is_admissible(&message) {
             return;
@@ -116,12 +116,17 @@ impl Raft {
                 self.handle_append(now, from, place, commit_index, entries, output);
             }
             MessageBody::AppendResponse { match_index, provisional, partial } => {
-                let ack = AppendAck { match_index, provisional, state_lags: partial };
+                let ack =
+                    AppendAck { match_index, quorum_excluded: provisional, apply_lags: partial };
                 self.handle_append_response(now, from, ack, output);
             }
             MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
-                let rejection =
-                    AppendRejection { rejected_index, hint_index, hint_term, provisional };
+                let rejection = AppendRejection {
+                    rejected_index,
+                    hint_index,
+                    hint_term,
+                    recovering: provisional,
+                };
                 self.handle_append_reject(now, from, rejection, output);
             }
             MessageBody::Heartbeat { commit_index, round } => {
@@ -134,8 +139,13 @@ impl Raft {
                 clock,
                 provisional,
             } => {
-                let ack =
-                    HeartbeatAck { round, commit_index, promise: promised, clock, provisional };
+                let ack = HeartbeatAck {
+                    round,
+                    commit_index,
+                    lease_duration: promised,
+                    time: clock,
+                    quorum_excluded: provisional,
+                };
                 self.handle_heartbeat_response(now, from, ack, output);
             }
             MessageBody::ReadIndex { request } => {
@@ -153,9 +163,9 @@ impl Raft {
                 self.handle_propose_response(now, from, request, result, output);
             }
             MessageBody::WhoLeads => self.announce_leadership(now, from, output),
-            MessageBody::Survey { request } => self.handle_survey(from, request, output),
+            MessageBody::Survey { request } => self.report_state(from, request, output),
             MessageBody::SurveyResponse { request, standing } => {
-                self.handle_survey_response(now, (from, term), request, standing, output);
+                self.handle_recovery_response(now, (from, term), request, standing, output);
             }
         }
     }
@@ -197,17 +207,17 @@ impl Raft {
     /// Records a message's sender if it is not a member.
     fn record_contact(&mut self, now: Time, from: NodeId) {
         if from != self.config.node && !self.membership.current().is_member(from) {
-            self.contacts.record(now, from);
+            self.non_member_contacts.record(now, from);
         }
     }
 
     /// Retries or fails the requests that may have been lost when the connection to `peer` was reset.
     pub(crate) fn handle_peer_reset(&mut self, now: Time, peer: NodeId, output: &mut Output) {
         self.forwarding.reset(peer, output);
-        self.survey_after_reset(peer, output);
+        self.requery_after_reset(peer, output);
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => {
-                follower.reads.fail_all(output);
+                follower.forwarded_reads.fail_all(output);
             }
             Role::Follower(_) => {}
             Role::PreCandidate(_) | Role::Candidate(_) => self.resend_vote_request(peer, output),
@@ -232,11 +242,11 @@ impl Raft {
             }
             Role::PreCandidate(_) => {}
             Role::Candidate(_) => assert_eq!(vote, Some(self.config.node), "votes for itself"),
-            Role::Leader(leader) => self.check_leader(leader),
+            Role::Leader(leader) => self.check_leader_invariants(leader),
         }
     }
 
-    fn check_leader(&self, leader: &Leader) {
+    fn check_leader_invariants(&self, leader: &Leader) {
         let last = self.log.last_index();
         assert!(leader.durable_index <= last, "durable {}, last {last}", leader.durable_index);
         let wanted = self.replication_targets();

@@ -18,7 +18,7 @@ impl Raft {
     pub fn allow_silence(&mut self, grace: Micros) {
         let is_allowed = grace.0 > 0 && self.has_live_quorum();
         if let Role::Leader(leader) = &mut self.role {
-            leader.quorum_grace = if is_allowed { grace } else { Micros(0) };
+            leader.check_quorum_grace = if is_allowed { grace } else { Micros(0) };
         }
     }
 
@@ -27,8 +27,10 @@ impl Raft {
             Role::Follower(follower) => {
                 let timer_runs = self.may_campaign() && !self.is_election_timer_paused();
                 let election = if timer_runs { follower.election_at } else { NEVER };
-                let reads = follower.reads.deadline();
-                reads.map_or(election, |reads| reads.min(election)).min(self.survey_deadline())
+                let reads = follower.forwarded_reads.deadline();
+                reads
+                    .map_or(election, |reads| reads.min(election))
+                    .min(self.recovery_query_deadline())
             }
             Role::PreCandidate(candidacy) | Role::Candidate(candidacy) => candidacy.election_at,
             Role::Leader(leader) if leader.quiescent => NEVER,
@@ -45,11 +47,11 @@ impl Raft {
 
     pub(crate) fn tick(&mut self, now: Time, output: &mut Output) {
         self.expire_waiters(now, output);
-        self.send_due_surveys(now, output);
+        self.send_recovery_queries(now, output);
         let timer_runs = self.may_campaign() && !self.is_election_timer_paused();
         match &mut self.role {
             Role::Follower(follower) => {
-                let unanswered = follower.reads.expire(now, output);
+                let unanswered = follower.forwarded_reads.expire(now, output);
                 if timer_runs && now >= follower.election_at {
                     self.handle_election_timeout(now, output);
                 } else if unanswered {
@@ -111,5 +113,5 @@ fn quorum_deadline(config: &RaftConfig, members: &Configuration, leader: &Leader
         leader.peer(node).map_or(Time::default(), |peer: &Progress| peer.last_contact)
     };
     quorum::reached(members, last_contact)
-        .map_or(NEVER, |heard| heard + config.election_timeout + leader.quorum_grace)
+        .map_or(NEVER, |heard| heard + config.election_timeout + leader.check_quorum_grace)
 }

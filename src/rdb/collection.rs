@@ -19,8 +19,8 @@ pub enum Type {
     Hash = 4,
     /// A sorted set. An element's value is its score, as a little-endian double.
     SortedSet = 5,
-    /// An element's name is an ID, and its value is its fields and their values, encoded like a call's arguments. The
-    /// first element is no entry: its name is the ID 0, and its value is the stream's last ID.
+    /// A stream. An element's name is an entry ID, and its value is the entry's fields and values, encoded like command
+    /// arguments. The first element is not an entry: its name is the ID 0, and its value is the stream's last ID.
     Stream = 15,
 }
 
@@ -29,12 +29,12 @@ pub enum Type {
 pub struct Collection {
     kind: Type,
     /// The lengths of each element's name and value, which are concatenated in `bytes`.
-    sizes: Vec<[usize; 2]>,
+    lengths: Vec<[usize; 2]>,
     bytes: Vec<u8>,
     /// The expiry times of a hash's fields in milliseconds, up to the last field that has one; 0 for none.
     deadlines: Vec<u64>,
     /// A stream's counters and consumer groups, unless they are empty.
-    state: Option<Box<StreamState>>,
+    stream: Option<Box<StreamState>>,
 }
 
 /// The maximum size of one listpack or other packed encoding, unless the limit on elements is higher.
@@ -43,7 +43,7 @@ pub(crate) const PACKED_BYTES_MAX: usize = 16 << 20;
 impl Collection {
     /// Creates an empty collection.
     pub const fn new(kind: Type) -> Self {
-        Self { kind, sizes: Vec::new(), bytes: Vec::new(), deadlines: Vec::new(), state: None }
+        Self { kind, lengths: Vec::new(), bytes: Vec::new(), deadlines: Vec::new(), stream: None }
     }
 
     /// Returns the collection's type.
@@ -54,14 +54,14 @@ impl Collection {
     /// Returns the bytes of memory that the collection takes.
     pub fn size(&self) -> usize {
         self.bytes.len()
-            + size_of_val(self.sizes.as_slice())
+            + size_of_val(self.lengths.as_slice())
             + size_of_val(self.deadlines.as_slice())
-            + self.state.as_deref().map_or(0, StreamState::size)
+            + self.stream.as_deref().map_or(0, StreamState::memory_bytes)
     }
 
     /// Appends an element.
     pub fn push(&mut self, name: &[u8], value: &[u8]) {
-        self.sizes.push([name.len(), value.len()]);
+        self.lengths.push([name.len(), value.len()]);
         append_with_yields(&mut self.bytes, name);
         append_with_yields(&mut self.bytes, value);
     }
@@ -69,18 +69,18 @@ impl Collection {
     /// Appends a field that expires at `deadline`, in milliseconds since the Unix epoch, unless that is 0.
     pub fn push_expiring(&mut self, name: &[u8], value: &[u8], deadline: u64) {
         if deadline != 0 {
-            self.deadlines.resize(self.sizes.len(), 0);
+            self.deadlines.resize(self.lengths.len(), 0);
             self.deadlines.push(deadline);
         }
         self.push(name, value);
     }
 
-    /// Each element's deadline, or 0.
+    /// Returns each element's expiry time, or 0 if it has none.
     pub fn deadlines(&self) -> impl Iterator<Item = u64> {
-        self.deadlines.iter().copied().chain(iter::repeat(0)).take(self.sizes.len())
+        self.deadlines.iter().copied().chain(iter::repeat(0)).take(self.lengths.len())
     }
 
-    /// Whether some field has a deadline.
+    /// Whether any hash field has an expiry time.
     pub const fn has_deadlines(&self) -> bool {
         !self.deadlines.is_empty()
     }
@@ -95,19 +95,19 @@ impl Collection {
     /// Each element's name and value.
     pub fn elements(&self) -> impl ExactSizeIterator<Item = [&[u8]; 2]> {
         let mut rest = &self.bytes[..];
-        self.sizes
+        self.lengths
             .iter()
             .map(move |sizes| sizes.map(|size| rest.split_off(..size).unwrap_or_default()))
     }
 
     /// A stream's counters and groups.
     pub fn stream_state(&self) -> &StreamState {
-        self.state.as_deref().unwrap_or(const { &StreamState::EMPTY })
+        self.stream.as_deref().unwrap_or(const { &StreamState::EMPTY })
     }
 
     /// Sets a stream's counters and consumer groups.
     pub fn set_stream_state(&mut self, state: StreamState) {
-        self.state = (state != StreamState::EMPTY).then(|| Box::new(state));
+        self.stream = (state != StreamState::EMPTY).then(|| Box::new(state));
     }
 
     /// Returns the elements with their expiry times; for a stream, only its entries.
@@ -129,19 +129,19 @@ impl Collection {
         outline
     }
 
-    /// The score that the value of a sorted set's element stands for.
+    /// Decodes the score from the value of a sorted set's element.
     pub fn score(value: &[u8]) -> f64 {
         value.try_into().map_or(f64::NAN, f64::from_le_bytes)
     }
 
     pub(crate) fn first_value_mut(&mut self) -> &mut [u8] {
-        let [name, value] = self.sizes[0];
+        let [name, value] = self.lengths[0];
         &mut self.bytes[name..name + value]
     }
 }
 
-/// The type that an encoding holds, if it is decoded here.
-pub(crate) const fn type_of(code: u8) -> Option<Type> {
+/// Returns the collection type for an RDB type code, or `None` if this module does not decode it.
+pub(crate) const fn collection_type(code: u8) -> Option<Type> {
     Some(match code {
         1 | 10 | 14 | 18 => Type::List,
         2 | 11 | 20 => Type::Set,
@@ -151,75 +151,82 @@ pub(crate) const fn type_of(code: u8) -> Option<Type> {
     })
 }
 
-/// Reads a collection with the type code `code`. Returns `Value::TooLarge` if it exceeds `size_max` bytes.
-pub(crate) fn read(
+/// Reads a collection with the type code `code`. Returns `Value::TooLarge` if it exceeds `total_bytes_max` bytes.
+pub(crate) fn read_collection(
     input: &mut Input<impl Read>,
     code: u8,
     kind: Type,
-    size_max: usize,
+    total_bytes_max: usize,
 ) -> Result<Value, Error> {
     let (collection, string_bytes_max) = (Some(Collection::new(kind)), input.string_bytes_max);
-    let mut builder = Builder { collection, name: None, string_bytes_max, size_max };
-    let count = if matches!(code, 1..=5 | 14 | 18) { input.length()? } else { 1 };
+    let mut builder =
+        CollectionBuilder { collection, pending_name: None, string_bytes_max, total_bytes_max };
+    let count = if matches!(code, 1..=5 | 14 | 18) { input.read_len()? } else { 1 };
     for _ in 0..count {
         let unpack = match code {
-            9 => packed::zipmap,
-            10 | 12..=14 => packed::ziplist,
-            11 => packed::intset,
+            9 => packed::decode_zipmap,
+            10 | 12..=14 => packed::decode_ziplist,
+            11 => packed::decode_intset,
             16 | 17 | 20 => input.listpack_decoder,
-            18 if input.length()? == 2 => input.listpack_decoder,
+            18 if input.read_len()? == 2 => input.listpack_decoder,
             _ => packed::decode_unpacked,
         };
         builder.read(input, unpack)?;
         match code {
-            3 => builder.push(&input.read_score_text()?).ok_or(INVALID)?,
+            3 => builder.push(&input.read_score_text()?).ok_or(INVALID_COLLECTION)?,
             4 => builder.read(input, packed::decode_unpacked)?,
-            5 => builder.push_score(f64::from_le_bytes(input.read_array()?)).ok_or(INVALID)?,
+            5 => builder
+                .push_score(f64::from_le_bytes(input.read_array()?))
+                .ok_or(INVALID_COLLECTION)?,
             _ => {}
         }
     }
     match builder {
-        Builder { collection: None, .. } => Ok(Value::TooLarge),
-        Builder { collection: Some(collection), name: None, .. } => {
+        CollectionBuilder { collection: None, .. } => Ok(Value::TooLarge),
+        CollectionBuilder { collection: Some(collection), pending_name: None, .. } => {
             Ok(Value::Collection(collection))
         }
-        _ => Err(INVALID),
+        _ => Err(INVALID_COLLECTION),
     }
 }
 
-const INVALID: Error = Error::Invalid("collection");
+const INVALID_COLLECTION: Error = Error::Invalid("collection");
 
-/// Makes elements of a flat sequence of strings.
-struct Builder {
+/// Builds a collection from a flat sequence of names and values.
+struct CollectionBuilder {
     /// The collection so far; `None` once it is too large, after which the rest is skipped.
     collection: Option<Collection>,
-    /// A name whose value or score comes next.
-    name: Option<Vec<u8>>,
+    /// An element name that is still waiting for its value or score.
+    pending_name: Option<Vec<u8>>,
     string_bytes_max: usize,
-    size_max: usize,
+    total_bytes_max: usize,
 }
 
-impl Builder {
-    fn read(&mut self, input: &mut Input<impl Read>, unpack: packed::Unpack) -> Result<(), Error> {
+impl CollectionBuilder {
+    fn read(
+        &mut self,
+        input: &mut Input<impl Read>,
+        unpack: packed::DecodeFn,
+    ) -> Result<(), Error> {
         if self.collection.is_none() {
             return input.skip_string();
         }
-        let Some(bytes) = input.string_within(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
+        let Some(bytes) = input.string_up_to(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
             self.collection = None;
             return Ok(());
         };
-        unpack(&bytes, &mut |text| self.push(text)).ok_or(INVALID)
+        unpack(&bytes, &mut |text| self.push(text)).ok_or(INVALID_COLLECTION)
     }
 
     fn push(&mut self, text: &[u8]) -> Option<()> {
         self.collection
-            .take_if(|it| text.len() > self.string_bytes_max || it.size() > self.size_max);
+            .take_if(|it| text.len() > self.string_bytes_max || it.size() > self.total_bytes_max);
         let Some(collection) = &mut self.collection else { return Some(()) };
         match collection.kind {
             Type::List => collection.push(&[], text),
             Type::Set => collection.push(text, &[]),
-            _ if self.name.is_none() => self.name = Some(text.to_vec()),
-            Type::Hash | Type::Stream => collection.push(&self.name.take()?, text),
+            _ if self.pending_name.is_none() => self.pending_name = Some(text.to_vec()),
+            Type::Hash | Type::Stream => collection.push(&self.pending_name.take()?, text),
             Type::SortedSet => self.push_score(str::from_utf8(text).ok()?.parse().ok()?)?,
         }
         Some(())
@@ -227,7 +234,7 @@ impl Builder {
 
     fn push_score(&mut self, score: f64) -> Option<()> {
         if let Some(collection) = &mut self.collection {
-            collection.push(&self.name.take()?, &score.to_le_bytes());
+            collection.push(&self.pending_name.take()?, &score.to_le_bytes());
         }
         (!score.is_nan()).then_some(())
     }

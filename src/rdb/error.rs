@@ -5,16 +5,16 @@ use std::io;
 /// Why a file or payload cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The source of the bytes failed.
+    /// Reading from the underlying source failed.
     #[error(transparent)]
     Io(io::Error),
     /// The header is missing.
     #[error("not an RDB file: it does not begin with REDIS or VALKEY and a version")]
     NotRdb,
-    /// The version is unknown.
+    /// The RDB version is unknown.
     #[error("RDB version {0} is not supported: the data is damaged, or not from Redis or Valkey")]
-    Version(u16),
-    /// The bytes end early.
+    UnknownVersion(u16),
+    /// The input is truncated.
     #[error("the data ends early: it is truncated or damaged")]
     Truncated,
     /// The checksum does not match the data.

@@ -16,43 +16,44 @@ use crate::input::Input;
 use crate::output::{Output, push_number, push_string};
 use crate::{Collection, Element, Error, Type, VALKEY_VERSION, Value};
 
-pub(crate) const VALKEY_CODE: u8 = 22;
-pub(crate) const REDIS_CODE: u8 = 24;
+pub(crate) const VALKEY_HASH_TYPE: u8 = 22;
+pub(crate) const REDIS_HASH_TYPE: u8 = 24;
 
 /// The latest field expiry time that Redis accepts, in milliseconds.
-pub(crate) const DEADLINE_MAX: u64 = (1 << 48) - 1;
+pub(crate) const EXPIRY_MS_MAX: u64 = (1 << 48) - 1;
 
-const INVALID: Error = Error::Invalid("hash with expiring fields");
+const INVALID_HASH: Error = Error::Invalid("hash with expiring fields");
 
 /// Reads a hash with a type code from 22 to 25. Returns `Value::TooLarge` if it exceeds `size_max` bytes.
-pub(crate) fn read(
+pub(crate) fn read_expiring_hash(
     input: &mut Input<impl Read>,
     code: u8,
     version: u16,
     size_max: usize,
 ) -> Result<Value, Error> {
     let is_valkey = version >= VALKEY_VERSION;
-    if is_valkey && code != VALKEY_CODE {
+    if is_valkey && code != VALKEY_HASH_TYPE {
         return Err(Error::UnknownType(code));
     }
-    let earliest = if code >= REDIS_CODE { u64::from_le_bytes(input.read_array()?) } else { 1 };
+    let earliest =
+        if code >= REDIS_HASH_TYPE { u64::from_le_bytes(input.read_array()?) } else { 1 };
     if matches!(code, 23 | 25) {
         return read_packed(input, size_max);
     }
     let mut hash = Some(Collection::new(Type::Hash));
-    for _ in 0..input.length()? {
-        let mut deadline = match if is_valkey { 0 } else { input.length()? } {
+    for _ in 0..input.read_len()? {
+        let mut deadline = match if is_valkey { 0 } else { input.read_len()? } {
             0 => 0,
-            later => valid_deadline(earliest.checked_add(later - 1)).ok_or(INVALID)?,
+            later => valid_deadline(earliest.checked_add(later - 1)).ok_or(INVALID_HASH)?,
         };
         let mut text = || match hash {
-            Some(_) => input.string(),
+            Some(_) => input.read_string(),
             None => input.skip_string().map(|()| None),
         };
         let field = text()?.zip(text()?);
         if is_valkey {
             let date = u64::try_from(i64::from_le_bytes(input.read_array()?));
-            deadline = date.map_or(0, |date| date.clamp(1, DEADLINE_MAX));
+            deadline = date.map_or(0, |date| date.clamp(1, EXPIRY_MS_MAX));
         }
         hash = hash.filter(|it| it.size() <= size_max).zip(field).map(|(mut hash, field)| {
             hash.push_expiring(&field.0, &field.1, deadline);
@@ -63,7 +64,7 @@ pub(crate) fn read(
 }
 
 fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, Error> {
-    let Some(bytes) = input.string_within(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
+    let Some(bytes) = input.string_up_to(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
         return Ok(Value::TooLarge);
     };
     let (mut hash, mut texts) = (Collection::new(Type::Hash), Vec::<Vec<u8>>::new());
@@ -72,7 +73,7 @@ fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, E
             texts.push(text.to_vec());
             return Some(());
         };
-        let date = u64::try_from(decimal::read(text)?).ok().filter(|&it| it <= DEADLINE_MAX)?;
+        let date = u64::try_from(decimal::read(text)?).ok().filter(|&it| it <= EXPIRY_MS_MAX)?;
         hash.push_expiring(name, value, date);
         texts.clear();
         (hash.size() <= size_max).then_some(())
@@ -80,28 +81,28 @@ fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, E
     match whole {
         _ if hash.size() > size_max => Ok(Value::TooLarge),
         Some(()) if texts.is_empty() => Ok(Value::Collection(hash)),
-        _ => Err(INVALID),
+        _ => Err(INVALID_HASH),
     }
 }
 
 fn valid_deadline(date: Option<u64>) -> Option<u64> {
-    date.filter(|&date| date <= DEADLINE_MAX).map(|date| date.max(1))
+    date.filter(|&date| date <= EXPIRY_MS_MAX).map(|date| date.max(1))
 }
 
 /// Adds `by_ms` to a field's expiry time, clamped to the range that Redis accepts. 0, for no expiry, stays 0.
 pub fn shifted_deadline(deadline: u64, by_ms: i64) -> u64 {
-    if deadline == 0 { 0 } else { deadline.saturating_add_signed(by_ms).clamp(1, DEADLINE_MAX) }
+    if deadline == 0 { 0 } else { deadline.saturating_add_signed(by_ms).clamp(1, EXPIRY_MS_MAX) }
 }
 
-/// Writes a hash field in the encoding `REDIS_CODE` or `VALKEY_CODE`.
-pub(crate) fn write(field: Element<'_>, code: u8, earliest: u64, out: &mut impl Output) {
+/// Writes a hash field in the encoding `REDIS_HASH_TYPE` or `VALKEY_HASH_TYPE`.
+pub(crate) fn write_field(field: Element<'_>, code: u8, earliest: u64, out: &mut impl Output) {
     let Element { name, value, deadline } = field;
-    if code == REDIS_CODE {
+    if code == REDIS_HASH_TYPE {
         push_number(out, if deadline == 0 { 0 } else { deadline - earliest + 1 });
     }
     push_string(out, name);
     push_string(out, value);
-    if code == VALKEY_CODE {
+    if code == VALKEY_HASH_TYPE {
         out.put(&if deadline == 0 { -1 } else { deadline.cast_signed() }.to_le_bytes());
     }
 }

@@ -17,37 +17,37 @@ use crate::value::LayoutField::{self, Bytes, Lengths, Repeated, Text};
 use crate::value::skip;
 use crate::{Error, StreamId};
 
-/// The codes of the encodings of Redis 5, 7.0, 7.2, 8.6 and 8.8.
+/// The RDB type codes of the stream encodings of Redis 5, 7.0, 7.2, 8.6 and 8.8.
 pub(crate) const STREAM_V1: u8 = 15;
-const WITH_COUNTERS: u8 = 19;
-pub(crate) const WITH_ACTIVITY: u8 = 21;
-const WITH_PRODUCERS: u8 = 26;
-pub(crate) const WITH_RELEASES: u8 = 27;
+const STREAM_V2: u8 = 19;
+pub(crate) const STREAM_V3: u8 = 21;
+const STREAM_V4: u8 = 26;
+pub(crate) const STREAM_V5: u8 = 27;
 
-/// Stands for a count or a date that is not known.
+/// The sentinel value for an unknown count or timestamp.
 const UNKNOWN_NUMBER: u64 = u64::MAX;
 
 /// The metered cost, in instructions, of reading or writing a pending entry.
 const PENDING_ENTRY_COST: u64 = 10;
 
-const INVALID: Error = Error::Invalid("consumer group");
-const TIMESTAMP_FIELD: LayoutField = Bytes(8);
-const ID_FIELD: LayoutField = Bytes(16);
-const PENDING: LayoutField = Repeated(&[ID_FIELD, TIMESTAMP_FIELD, Lengths(1)]);
-const CONSUMERS_LAYOUT: LayoutField = Repeated(&[Text, TIMESTAMP_FIELD, Repeated(&[ID_FIELD])]);
-const ACTIVE_CONSUMERS: LayoutField =
-    Repeated(&[Text, TIMESTAMP_FIELD, TIMESTAMP_FIELD, Repeated(&[ID_FIELD])]);
+const INVALID_GROUP: Error = Error::Invalid("consumer group");
+const TIMESTAMP_LAYOUT: LayoutField = Bytes(8);
+const ID_LAYOUT: LayoutField = Bytes(16);
+const PENDING_LAYOUT: LayoutField = Repeated(&[ID_LAYOUT, TIMESTAMP_LAYOUT, Lengths(1)]);
+const CONSUMERS_LAYOUT: LayoutField = Repeated(&[Text, TIMESTAMP_LAYOUT, Repeated(&[ID_LAYOUT])]);
+const CONSUMERS_V3_LAYOUT: LayoutField =
+    Repeated(&[Text, TIMESTAMP_LAYOUT, TIMESTAMP_LAYOUT, Repeated(&[ID_LAYOUT])]);
 /// The layout of the idempotency state of `XADD … IDMP`: two settings, each producer's recent IDs, and two counters.
-const PRODUCERS: &[LayoutField] =
+const PRODUCERS_LAYOUT: &[LayoutField] =
     &[Lengths(2), Repeated(&[Text, Repeated(&[Text, Lengths(2)])]), Lengths(2)];
 /// The idempotency state with Redis' default settings and no producer.
-const NO_PRODUCERS: [u64; 5] = [100, 100, 0, 0, 0];
+const EMPTY_IDEMPOTENCY_STATE: [u64; 5] = [100, 100, 0, 0, 0];
 
 /// A stream's counters and consumer groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamState {
     /// The highest ID that `XDEL` has removed.
-    pub max_deleted: StreamId,
+    pub max_deleted_id: StreamId,
     /// How many entries were deleted or trimmed.
     pub removed_count: u64,
     /// The consumer groups, with distinct names.
@@ -71,7 +71,7 @@ pub struct ConsumerGroup {
     pub unowned_pending: Vec<StreamId>,
 }
 
-/// A consumer. Dates are in milliseconds.
+/// A consumer in a stream's consumer group. Timestamps are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consumer {
     /// The consumer's name.
@@ -90,17 +90,16 @@ pub struct PendingEntry {
     /// The index of the owning consumer in the group's `consumers`.
     pub owner: Option<usize>,
     /// The time of the entry's last delivery, in milliseconds.
-    pub time_ms: u64,
-    /// How many deliveries there were.
-    pub count: u64,
+    pub delivered_ms: u64,
+    /// The number of times that the entry was delivered.
+    pub deliveries: u64,
 }
 
 impl StreamState {
     pub(crate) const EMPTY: Self =
-        Self { max_deleted: StreamId::ZERO, removed_count: 0, groups: Vec::new() };
+        Self { max_deleted_id: StreamId::ZERO, removed_count: 0, groups: Vec::new() };
 
-    /// Returns the bytes of memory that the consumer groups take.
-    pub(crate) fn size(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let of_group = |it: &ConsumerGroup| {
             let consumers: usize =
                 it.consumers.iter().map(|it| size_of_val(it) + it.name.len()).sum();
@@ -112,9 +111,9 @@ impl StreamState {
     /// Returns the type code of the oldest writable encoding that can represent this state.
     pub(crate) fn type_code(&self) -> u8 {
         match self.groups.iter().any(|it| !it.unowned_pending.is_empty()) {
-            true => WITH_RELEASES,
+            true => STREAM_V5,
             false if *self == Self::EMPTY => STREAM_V1,
-            false => WITH_ACTIVITY,
+            false => STREAM_V3,
         }
     }
 }
@@ -125,110 +124,113 @@ impl ConsumerGroup {
 }
 
 /// Reads the state of a stream of `length` entries. `None` if a name is too long, or it needs more than `room` bytes.
-pub(crate) fn read(
+pub(crate) fn read_stream_state(
     input: &mut Input<impl Read>,
-    code: u8,
+    type_code: u8,
     length: u64,
     room: usize,
 ) -> Result<Option<StreamState>, Error> {
     let mut state = StreamState::EMPTY;
-    if code >= WITH_COUNTERS {
+    if type_code >= STREAM_V2 {
         skip(input, &[Lengths(2)])?;
-        state.max_deleted = StreamId::new(input.length()?, input.length()?);
-        state.removed_count = input.length()?.saturating_sub(length);
+        state.max_deleted_id = StreamId::new(input.read_len()?, input.read_len()?);
+        state.removed_count = input.read_len()?.saturating_sub(length);
     }
-    let mut decoder = Decoder { input, code, budget: Some(room) };
-    state.groups = decoder.list(Decoder::group)?;
-    let fits = decoder.budget.is_some();
-    skip(input, if code >= WITH_PRODUCERS { PRODUCERS } else { &[] })?;
+    let mut decoder = Decoder { input, type_code, free_bytes: Some(room) };
+    state.groups = decoder.read_list(Decoder::read_group)?;
+    let fits = decoder.free_bytes.is_some();
+    skip(input, if type_code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
     if fits && !are_distinct(state.groups.iter().map(|it| &it.name)) {
-        return Err(INVALID);
+        return Err(INVALID_GROUP);
     }
     Ok(fits.then_some(state))
 }
 
 /// Skips a stream's consumer groups, counters and idempotent producers. Returns the number of consumer groups.
-pub(crate) fn skip_all(input: &mut Input<impl Read>, code: u8) -> Result<u64, Error> {
+pub(crate) fn skip_stream_state(input: &mut Input<impl Read>, code: u8) -> Result<u64, Error> {
     let (counters, group): (_, &[LayoutField]) = match code {
-        STREAM_V1 => (0, &[Text, Lengths(2), PENDING, CONSUMERS_LAYOUT]),
-        WITH_COUNTERS => (5, &[Text, Lengths(3), PENDING, CONSUMERS_LAYOUT]),
-        WITH_ACTIVITY | WITH_PRODUCERS => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS]),
+        STREAM_V1 => (0, &[Text, Lengths(2), PENDING_LAYOUT, CONSUMERS_LAYOUT]),
+        STREAM_V2 => (5, &[Text, Lengths(3), PENDING_LAYOUT, CONSUMERS_LAYOUT]),
+        STREAM_V3 | STREAM_V4 => (5, &[Text, Lengths(3), PENDING_LAYOUT, CONSUMERS_V3_LAYOUT]),
         // The newest encoding also lists the entries that `XNACK` has released.
-        _ => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS, Repeated(&[ID_FIELD])]),
+        _ => (5, &[Text, Lengths(3), PENDING_LAYOUT, CONSUMERS_V3_LAYOUT, Repeated(&[ID_LAYOUT])]),
     };
     skip(input, &[Lengths(counters)])?;
-    let groups = input.length()?;
+    let groups = input.read_len()?;
     (0..groups).try_for_each(|_| skip(input, group))?;
-    skip(input, if code >= WITH_PRODUCERS { PRODUCERS } else { &[] })?;
+    skip(input, if code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
     Ok(groups)
 }
 
 struct Decoder<'a, R> {
     input: &'a mut Input<R>,
-    code: u8,
+    type_code: u8,
     /// The remaining memory limit in bytes; `None` once it is exceeded, after which the rest is read and discarded.
-    budget: Option<usize>,
+    free_bytes: Option<usize>,
 }
 
 impl<R: Read> Decoder<'_, R> {
-    fn group(&mut self) -> Result<ConsumerGroup, Error> {
+    fn read_group(&mut self) -> Result<ConsumerGroup, Error> {
         let (name, last_id) =
-            (self.name()?, StreamId::new(self.input.length()?, self.input.length()?));
+            (self.read_name()?, StreamId::new(self.input.read_len()?, self.input.read_len()?));
         let entries_read =
-            if self.code >= WITH_COUNTERS { if_known(self.input.length()?) } else { None };
-        let pending = self.list(|it| {
+            if self.type_code >= STREAM_V2 { if_known(self.input.read_len()?) } else { None };
+        let pending = self.read_list(|it| {
             Ok(PendingEntry {
-                id: it.id()?,
+                id: it.read_id()?,
                 owner: None,
-                time_ms: it.date()?,
-                count: it.input.length()?,
+                delivered_ms: it.read_timestamp()?,
+                deliveries: it.input.read_len()?,
             })
         })?;
-        let (consumers, owned): (_, Vec<_>) = self.list(Self::consumer)?.into_iter().unzip();
+        let (consumers, owned): (_, Vec<_>) =
+            self.read_list(Self::read_consumer)?.into_iter().unzip();
         let unowned_pending =
-            if self.code >= WITH_RELEASES { self.list(Self::id)? } else { Vec::new() };
+            if self.type_code >= STREAM_V5 { self.read_list(Self::read_id)? } else { Vec::new() };
         let mut group =
             ConsumerGroup { name, last_id, entries_read, consumers, pending, unowned_pending };
-        if self.budget.is_some() {
-            assign_owners(&mut group, &owned).ok_or(INVALID)?;
+        if self.free_bytes.is_some() {
+            assign_owners(&mut group, &owned).ok_or(INVALID_GROUP)?;
         }
         Ok(group)
     }
 
-    fn consumer(&mut self) -> Result<(Consumer, Vec<StreamId>), Error> {
-        let (name, seen_ms) = (self.name()?, self.date()?);
-        let active_ms = if_known(if self.code >= WITH_ACTIVITY { self.date()? } else { seen_ms });
-        Ok((Consumer { name, seen_ms, active_ms }, self.list(Self::id)?))
+    fn read_consumer(&mut self) -> Result<(Consumer, Vec<StreamId>), Error> {
+        let (name, seen_ms) = (self.read_name()?, self.read_timestamp()?);
+        let active_ms =
+            if_known(if self.type_code >= STREAM_V3 { self.read_timestamp()? } else { seen_ms });
+        Ok((Consumer { name, seen_ms, active_ms }, self.read_list(Self::read_id)?))
     }
 
     /// Reads a counted list. Every item takes at least a byte, so a corrupt count fails at the end of the input.
-    fn list<T>(&mut self, read: fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+    fn read_list<T>(&mut self, read: fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let mut items = Vec::new();
-        for _ in 0..self.input.length()? {
+        for _ in 0..self.input.read_len()? {
             meter::charge(PENDING_ENTRY_COST);
             let item = read(self)?;
-            self.budget = self.budget.and_then(|room| room.checked_sub(size_of::<T>()));
-            items.extend(self.budget.map(|_| item));
+            self.free_bytes = self.free_bytes.and_then(|room| room.checked_sub(size_of::<T>()));
+            items.extend(self.free_bytes.map(|_| item));
         }
         Ok(items)
     }
 
-    fn name(&mut self) -> Result<Vec<u8>, Error> {
-        let name = self.input.string_within(self.budget.map_or(0, |_| ConsumerGroup::NAME_MAX))?;
-        self.budget = self.budget.and_then(|room| room.checked_sub(name.as_ref()?.len()));
+    fn read_name(&mut self) -> Result<Vec<u8>, Error> {
+        let name =
+            self.input.string_up_to(self.free_bytes.map_or(0, |_| ConsumerGroup::NAME_MAX))?;
+        self.free_bytes = self.free_bytes.and_then(|room| room.checked_sub(name.as_ref()?.len()));
         Ok(name.unwrap_or_default())
     }
 
-    fn id(&mut self) -> Result<StreamId, Error> {
+    fn read_id(&mut self) -> Result<StreamId, Error> {
         self.input.read_array().map(u128::from_be_bytes).map(StreamId)
     }
 
-    fn date(&mut self) -> Result<u64, Error> {
+    fn read_timestamp(&mut self) -> Result<u64, Error> {
         self.input.read_array().map(u64::from_le_bytes)
     }
 }
 
-/// Gives the pending entries their owners. `None` unless each is listed once: with a consumer, or as released.
+/// Sets each pending entry's owner. Returns `None` unless each is listed exactly once, under a consumer or as unowned.
 fn assign_owners(group: &mut ConsumerGroup, owned: &[Vec<StreamId>]) -> Option<()> {
     let mut is_listed = vec![false; group.pending.len()];
     let lists = owned.iter().enumerate().map(|(owner, ids)| (Some(owner), ids));
@@ -261,23 +263,23 @@ fn if_known(number: u64) -> Option<u64> {
 }
 
 /// Writes the state of a stream of `length` entries that begins at `first`. [`STREAM_V1`] is for streams without groups.
-pub(crate) fn write(
+pub(crate) fn write_stream_state(
     state: &StreamState,
     code: u8,
     length: u64,
     first: StreamId,
     out: &mut impl Output,
 ) {
-    if code >= WITH_COUNTERS {
-        push_numbers(out, [first.parts(), state.max_deleted.parts()].as_flattened());
+    if code >= STREAM_V2 {
+        push_numbers(out, [first.parts(), state.max_deleted_id.parts()].as_flattened());
         push_number(out, state.removed_count.saturating_add(length));
     }
     push_length(out, state.groups.len());
     for group in &state.groups {
         write_group(group, code, out);
     }
-    if code >= WITH_PRODUCERS {
-        push_numbers(out, &NO_PRODUCERS);
+    if code >= STREAM_V4 {
+        push_numbers(out, &EMPTY_IDEMPOTENCY_STATE);
     }
 }
 
@@ -288,7 +290,7 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
     push_number(out, group.entries_read.unwrap_or(UNKNOWN_NUMBER));
     let nameless = Consumer::default();
     let mut consumers: Vec<_> = group.consumers.iter().map(|it| (it, Vec::new())).collect();
-    let heir = (code < WITH_RELEASES && !group.unowned_pending.is_empty()).then(|| {
+    let heir = (code < STREAM_V5 && !group.unowned_pending.is_empty()).then(|| {
         group.consumers.iter().position(|it| it.name.is_empty()).unwrap_or_else(|| {
             consumers.push((&nameless, Vec::new()));
             consumers.len() - 1
@@ -298,8 +300,8 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
     for entry in &group.pending {
         meter::charge(PENDING_ENTRY_COST);
         out.buffer().extend(entry.id.to_bytes());
-        out.buffer().extend(entry.time_ms.to_le_bytes());
-        push_number(out, entry.count);
+        out.buffer().extend(entry.delivered_ms.to_le_bytes());
+        push_number(out, entry.deliveries);
         if let Some(owner) = entry.owner.or(heir) {
             consumers[owner].1.push(entry.id);
         }
@@ -311,7 +313,7 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
         out.buffer().extend(consumer.active_ms.unwrap_or(UNKNOWN_NUMBER).to_le_bytes());
         push_ids(out, &owned);
     }
-    if code >= WITH_RELEASES {
+    if code >= STREAM_V5 {
         push_ids(out, &group.unowned_pending);
     }
 }

@@ -7,7 +7,7 @@ use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_meter::{self as meter, YIELD_CHUNK_BYTES};
 
-use crate::packed::{self, Unpack};
+use crate::packed::{self, DecodeFn};
 use crate::{CRC, Digest, Error};
 
 /// A byte source that tracks the count and checksum of the bytes read. It never reads ahead.
@@ -15,10 +15,8 @@ pub(crate) struct Input<R> {
     source: R,
     digest: Digest,
     pub(crate) position: u64,
-    /// The maximum size of a string or an element, in bytes.
     pub(crate) string_bytes_max: usize,
-    /// The function that decodes listpacks.
-    pub(crate) listpack_decoder: Unpack,
+    pub(crate) listpack_decoder: DecodeFn,
     /// The cluster version's rules. Values of a type that the version lacks are skipped.
     pub(crate) version_rules: Rules,
 }
@@ -26,11 +24,10 @@ pub(crate) struct Input<R> {
 /// The maximum LZF expansion ratio: three bytes decompress to at most 264.
 const LZF_EXPANSION_MAX: usize = 88;
 
-/// How a string is stored.
 enum Encoding {
     Plain(u64),
     Integer(i64),
-    Compressed { size: u64, length: u64 },
+    Compressed { stored_len: u64, original_len: u64 },
 }
 
 impl<R: Read> Input<R> {
@@ -40,7 +37,7 @@ impl<R: Read> Input<R> {
             digest: CRC.digest(),
             position: 0,
             string_bytes_max: LONG_VALUE_MAX,
-            listpack_decoder: packed::listpack,
+            listpack_decoder: packed::decode_listpack,
             version_rules: Rules::NEWEST,
         }
     }
@@ -59,14 +56,14 @@ impl<R: Read> Input<R> {
         self.read_array().map(|[byte]| byte)
     }
 
-    pub(crate) fn length(&mut self) -> Result<u64, Error> {
+    pub(crate) fn read_len(&mut self) -> Result<u64, Error> {
         let first = self.read_byte()?;
         self.decode_length(first)
     }
 
     /// Reads a string. Skips it and returns `None` if it exceeds `string_bytes_max` bytes.
-    pub(crate) fn string(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        self.string_within(self.string_bytes_max)
+    pub(crate) fn read_string(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        self.string_up_to(self.string_bytes_max)
     }
 
     /// Returns the size limit of a packed encoding: `usual` bytes, or more if the longest element needs it.
@@ -84,17 +81,19 @@ impl<R: Read> Input<R> {
         }
     }
 
-    pub(crate) fn string_within(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
+    pub(crate) fn string_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
         match self.read_encoding()? {
             Encoding::Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
             Encoding::Plain(length) => match checked_length(length, limit) {
                 Some(length) => self.read_bytes(length).map(Some),
                 None => self.skip(length).map(|()| None),
             },
-            Encoding::Compressed { size, length } => match checked_length(length, limit) {
-                Some(length) => self.decompress(size, length).map(Some),
-                None => self.skip(size).map(|()| None),
-            },
+            Encoding::Compressed { stored_len, original_len: length } => {
+                match checked_length(length, limit) {
+                    Some(length) => self.decompress(stored_len, length).map(Some),
+                    None => self.skip(stored_len).map(|()| None),
+                }
+            }
         }
     }
 
@@ -111,7 +110,9 @@ impl<R: Read> Input<R> {
     pub(crate) fn skip_string(&mut self) -> Result<(), Error> {
         match self.read_encoding()? {
             Encoding::Integer(_) => Ok(()),
-            Encoding::Plain(size) | Encoding::Compressed { size, .. } => self.skip(size),
+            Encoding::Plain(stored_len) | Encoding::Compressed { stored_len, .. } => {
+                self.skip(stored_len)
+            }
         }
     }
 
@@ -120,7 +121,10 @@ impl<R: Read> Input<R> {
             0xC0 => Encoding::Integer(i8::from_le_bytes(self.read_array()?).into()),
             0xC1 => Encoding::Integer(i16::from_le_bytes(self.read_array()?).into()),
             0xC2 => Encoding::Integer(i32::from_le_bytes(self.read_array()?).into()),
-            0xC3 => Encoding::Compressed { size: self.length()?, length: self.length()? },
+            0xC3 => Encoding::Compressed {
+                stored_len: self.read_len()?,
+                original_len: self.read_len()?,
+            },
             first => Encoding::Plain(self.decode_length(first)?),
         })
     }
@@ -136,14 +140,14 @@ impl<R: Read> Input<R> {
     }
 
     fn decompress(&mut self, stored: u64, length: usize) -> Result<Vec<u8>, Error> {
-        const INVALID: Error = Error::Invalid("compressed string");
+        const INVALID_LZF: Error = Error::Invalid("compressed string");
         // At worst, LZF spends a control byte on each literal.
-        let stored = self.read_bytes(checked_length(stored, 2 * length).ok_or(INVALID)?)?;
+        let stored = self.read_bytes(checked_length(stored, 2 * length).ok_or(INVALID_LZF)?)?;
         if length > stored.len().saturating_mul(LZF_EXPANSION_MAX) {
-            return Err(INVALID);
+            return Err(INVALID_LZF);
         }
         meter::charge(length.min(VALUE_MAX + length / 4) as u64);
-        lzf_rust::decompress_into_vec(&stored, length).map_err(|_| INVALID)
+        lzf_rust::decompress_into_vec(&stored, length).map_err(|_| INVALID_LZF)
     }
 
     fn read_bytes(&mut self, count: usize) -> Result<Vec<u8>, Error> {
@@ -160,7 +164,7 @@ impl<R: Read> Input<R> {
         Ok(bytes)
     }
 
-    /// Reads exactly `bytes.len()` bytes. The metered cost also covers parsing short strings.
+    /// Reads exactly `bytes.len()` bytes. The instructions charged to the meter include the cost of parsing short strings.
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.read_metered(bytes, 2)
     }

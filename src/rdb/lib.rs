@@ -35,7 +35,7 @@ pub use groups::{Consumer, ConsumerGroup, PendingEntry, StreamState};
 pub use outline::{CollectionSummary, Element};
 pub use reader::{Item, Reader, Record};
 pub use stream_id::StreamId;
-pub use value::{Kind, Value};
+pub use value::{TypeName, Value};
 pub use writer::{CollectionWriter, Writer};
 
 /// The RDB version of Redis 7.4.
@@ -59,25 +59,25 @@ type Digest = crc::Digest<'static, u64, crc::Table<16>>;
 
 /// The opcodes that start each part of a file. `value.rs` has the types other than strings.
 mod code {
-    pub(crate) const STRING: u8 = 0;
+    pub(crate) const TYPE_STRING: u8 = 0;
     /// The highest known type code.
-    pub(crate) const ARRAY: u8 = 28;
+    pub(crate) const TYPE_ARRAY: u8 = 28;
     /// Valkey's meaning of opcode 243.
-    pub(crate) const SLOT_IMPORT: u8 = 243;
+    pub(crate) const OP_SLOT_IMPORT: u8 = 243;
     /// Redis' meaning of opcode 243.
-    pub(crate) const KEY_METADATA: u8 = 243;
-    pub(crate) const SLOT_INFO: u8 = 244;
-    pub(crate) const FUNCTIONS: u8 = 245;
-    pub(crate) const FUNCTIONS_PRERELEASE: u8 = 246;
-    pub(crate) const MODULE_DATA: u8 = 247;
-    pub(crate) const IDLE_TIME: u8 = 248;
-    pub(crate) const FREQUENCY: u8 = 249;
-    pub(crate) const PROPERTY: u8 = 250;
-    pub(crate) const TABLE_SIZES: u8 = 251;
-    pub(crate) const EXPIRY_MS: u8 = 252;
-    pub(crate) const EXPIRY_SECONDS: u8 = 253;
-    pub(crate) const DATABASE: u8 = 254;
-    pub(crate) const END: u8 = 255;
+    pub(crate) const OP_KEY_METADATA: u8 = 243;
+    pub(crate) const OP_SLOT_INFO: u8 = 244;
+    pub(crate) const OP_FUNCTIONS: u8 = 245;
+    pub(crate) const OP_FUNCTIONS_PRERELEASE: u8 = 246;
+    pub(crate) const OP_MODULE_AUX: u8 = 247;
+    pub(crate) const OP_IDLE_TIME: u8 = 248;
+    pub(crate) const OP_LFU_FREQUENCY: u8 = 249;
+    pub(crate) const OP_AUX_FIELD: u8 = 250;
+    pub(crate) const OP_RESIZE_DB: u8 = 251;
+    pub(crate) const OP_EXPIRY_MS: u8 = 252;
+    pub(crate) const OP_EXPIRY_SECONDS: u8 = 253;
+    pub(crate) const OP_SELECT_DB: u8 = 254;
+    pub(crate) const OP_EOF: u8 = 255;
 }
 
 #[cfg(test)]

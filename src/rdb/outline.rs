@@ -25,15 +25,15 @@ pub struct CollectionSummary {
     /// The earliest deadline among a hash's fields.
     min_expiry: Option<u64>,
     /// For a stream: the number of listpack nodes, the ID of the first entry, and the last ID.
-    nodes: usize,
+    listpack_count: usize,
     first_id: StreamId,
     last_id: StreamId,
 }
 
 impl Element<'_> {
     /// Returns whether Redis 8.8 and other versions need different encodings of this stream entry.
-    pub fn depends_on_version(&self) -> bool {
-        stream::depends_on_version(self.value)
+    pub fn has_versioned_encoding(&self) -> bool {
+        stream::has_versioned_encoding(self.value)
     }
 }
 
@@ -44,7 +44,7 @@ impl CollectionSummary {
             kind,
             len: 0,
             min_expiry: None,
-            nodes: 0,
+            listpack_count: 0,
             first_id: StreamId::ZERO,
             last_id: StreamId::ZERO,
         }
@@ -52,7 +52,7 @@ impl CollectionSummary {
 
     /// Records the next chunk of elements. For a stream, the chunks must contain only entries.
     pub fn add<'a>(&mut self, run: impl Iterator<Item = Element<'a>>) {
-        let mut node_bytes = stream::NODE_BYTES;
+        let mut node_bytes = stream::LISTPACK_TARGET_BYTES;
         for Element { name, value, deadline } in run {
             if deadline != 0 {
                 self.min_expiry = Some(self.min_expiry.map_or(deadline, |it| it.min(deadline)));
@@ -61,8 +61,8 @@ impl CollectionSummary {
                 if self.len == 0 {
                     self.first_id = StreamId::from_bytes(name);
                 }
-                if node_bytes >= stream::NODE_BYTES {
-                    (self.nodes, node_bytes) = (self.nodes + 1, 0);
+                if node_bytes >= stream::LISTPACK_TARGET_BYTES {
+                    (self.listpack_count, node_bytes) = (self.listpack_count + 1, 0);
                 }
                 node_bytes += name.len() + value.len();
             }
@@ -83,16 +83,16 @@ impl CollectionSummary {
     pub(crate) fn type_code(&self, state: &StreamState) -> u8 {
         match self.kind {
             Type::Stream => state.type_code(),
-            _ if self.min_expiry.is_some() => fields::REDIS_CODE,
+            _ if self.min_expiry.is_some() => fields::REDIS_HASH_TYPE,
             kind => kind as u8,
         }
     }
 
     pub(crate) fn write_start(&self, code: u8, out: &mut impl Output) {
-        if let (fields::REDIS_CODE, Some(earliest)) = (code, self.min_expiry) {
+        if let (fields::REDIS_HASH_TYPE, Some(earliest)) = (code, self.min_expiry) {
             out.put(&earliest.to_le_bytes());
         }
-        push_length(out, if self.kind == Type::Stream { self.nodes } else { self.len });
+        push_length(out, if self.kind == Type::Stream { self.listpack_count } else { self.len });
     }
 
     pub(crate) fn write_chunk<'a>(
@@ -109,7 +109,7 @@ impl CollectionSummary {
         }
         for element @ Element { name, value, .. } in run {
             if let Some(earliest) = self.min_expiry {
-                fields::write(element, code, earliest, out);
+                fields::write_field(element, code, earliest, out);
                 continue;
             }
             push_string(out, if self.kind == Type::List { value } else { name });
@@ -127,7 +127,7 @@ impl CollectionSummary {
             for number in [length, ms, sequence] {
                 push_number(out, number);
             }
-            groups::write(state, code, length, self.first_id, out);
+            groups::write_stream_state(state, code, length, self.first_id, out);
         }
     }
 }

@@ -5,8 +5,8 @@ use sunstar_base::decimal::Decimal;
 
 use crate::output::{Output, push_length};
 
-pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8]) -> Option<()>;
-pub(crate) type Unpack = fn(&[u8], Visitor<'_>) -> Option<()>;
+pub(crate) type ElementVisitor<'a> = &'a mut dyn FnMut(&[u8]) -> Option<()>;
+pub(crate) type DecodeFn = fn(&[u8], ElementVisitor<'_>) -> Option<()>;
 
 const END_MARKER: &[u8] = &[0xFF];
 
@@ -14,21 +14,21 @@ const END_MARKER: &[u8] = &[0xFF];
 const LONG_LENGTH_TAG: u8 = 0xFE;
 
 /// Passes on an unpacked string as a single element.
-pub(crate) fn decode_unpacked(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+pub(crate) fn decode_unpacked(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     take(bytes)
 }
 
 /// Decodes an intset: a width, a count, and integers of that width.
-pub(crate) fn intset(mut bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+pub(crate) fn decode_intset(mut bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     let (width, count) = (read_u32(&mut bytes)?, read_u32(&mut bytes)?);
     if !matches!(width, 2 | 4 | 8) || bytes.len() != width * count {
         return None;
     }
-    (0..count).try_for_each(|_| integer(&mut bytes, width, take))
+    (0..count).try_for_each(|_| read_integer(&mut bytes, width, take))
 }
 
 /// Decodes a listpack: a size, a count, and entries that each end with their own size (the backlen).
-pub(crate) fn listpack(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+pub(crate) fn decode_listpack(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     decode_entries(bytes, take, |size, rest| {
         let width = backlen_width(size, rest.first() == Some(&0x7F));
         rest.split_off(..width)?.iter().copied().eq(encode_backlen(size, width)).then_some(())
@@ -36,14 +36,14 @@ pub(crate) fn listpack(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
 }
 
 /// Decodes a listpack without validating the entries' trailing sizes, as `RESTORE` does before cluster version 4.
-pub(crate) fn unchecked_listpack(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+pub(crate) fn decode_listpack_unchecked(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     decode_entries(bytes, take, |size, rest| rest.split_off(..backlen_width(size, false)).map(drop))
 }
 
 /// Decodes a listpack's entries. `end_entry` consumes the trailing size (backlen) after each entry.
 fn decode_entries(
     bytes: &[u8],
-    take: Visitor<'_>,
+    take: ElementVisitor<'_>,
     end_entry: impl Fn(usize, &mut &[u8]) -> Option<()>,
 ) -> Option<()> {
     let bytes = &mut strip_header(bytes, 6)?;
@@ -60,18 +60,18 @@ fn decode_entries(
                 string(u16::from_be_bytes([first & 0x0F, byte(bytes)?]).into(), bytes, take)?;
             }
             0xF0 => string(read_u32(bytes)?, bytes, take)?,
-            first => integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?,
+            first => read_integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?,
         }
         end_entry(before - bytes.len(), bytes)?;
     }
     Some(())
 }
 
-/// Entry sizes that exactly fill their trailing size field. Versions other than Redis 8.8 prepend a zero byte.
+/// Listpack entry sizes that exactly fill their backlen field, to which all but Redis 8.8 prepend a zero byte.
 const BACKLEN_BOUNDARIES: [usize; 3] = [16_383, 2_097_151, 268_435_455];
 
 /// Returns whether Redis 8.8 and other versions encode this string's listpack entry differently.
-pub(crate) fn depends_on_version(string: &[u8]) -> bool {
+pub(crate) fn has_versioned_encoding(string: &[u8]) -> bool {
     BACKLEN_BOUNDARIES.contains(&(5 + string.len()))
 }
 
@@ -157,7 +157,7 @@ impl<'a> Listpack<'a> {
 }
 
 /// Decodes a ziplist: a size, an offset, a count, and entries that each begin with the previous entry's size.
-pub(crate) fn ziplist(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+pub(crate) fn decode_ziplist(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     let bytes = &mut strip_header(bytes, 10)?;
     while *bytes != END_MARKER {
         read_length(bytes)?;
@@ -171,11 +171,11 @@ pub(crate) fn ziplist(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
                 bytes,
                 take,
             )?,
-            0xC0 => integer(bytes, 2, take)?,
-            0xD0 => integer(bytes, 4, take)?,
-            0xE0 => integer(bytes, 8, take)?,
-            0xF0 => integer(bytes, 3, take)?,
-            0xFE => integer(bytes, 1, take)?,
+            0xC0 => read_integer(bytes, 2, take)?,
+            0xD0 => read_integer(bytes, 4, take)?,
+            0xE0 => read_integer(bytes, 8, take)?,
+            0xF0 => read_integer(bytes, 3, take)?,
+            0xFE => read_integer(bytes, 1, take)?,
             small @ 0xF1..0xFE => emit_number((small - 0xF1).into(), take)?,
             _ => return None,
         }
@@ -184,7 +184,7 @@ pub(crate) fn ziplist(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
 }
 
 /// Decodes a zipmap: a count, and fields whose values may be followed by unused bytes.
-pub(crate) fn zipmap(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+pub(crate) fn decode_zipmap(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     let bytes = &mut bytes.get(1..)?;
     while *bytes != END_MARKER {
         string(read_length(bytes)?, bytes, take)?;
@@ -215,17 +215,17 @@ fn read_length(bytes: &mut &[u8]) -> Option<usize> {
     }
 }
 
-fn string(length: usize, bytes: &mut &[u8], take: Visitor<'_>) -> Option<()> {
+fn string(length: usize, bytes: &mut &[u8], take: ElementVisitor<'_>) -> Option<()> {
     take(bytes.split_off(..length)?)
 }
 
 /// Reads a signed little-endian integer of `width` bytes, and passes it to `take` as decimal text.
-fn integer(bytes: &mut &[u8], width: usize, take: Visitor<'_>) -> Option<()> {
+fn read_integer(bytes: &mut &[u8], width: usize, take: ElementVisitor<'_>) -> Option<()> {
     let mut wide = [0; 8];
     wide[8 - width..].copy_from_slice(bytes.split_off(..width)?);
     emit_number(i64::from_le_bytes(wide) >> (64 - 8 * width), take)
 }
 
-fn emit_number(number: i64, take: Visitor<'_>) -> Option<()> {
+fn emit_number(number: i64, take: ElementVisitor<'_>) -> Option<()> {
     take(Decimal::new(number).as_slice())
 }

@@ -7,7 +7,7 @@ use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_base::{ClusterVersion, Rules};
 use sunstar_meter::{self as meter, YIELD_CHUNK_BYTES};
 
-use crate::groups::WITH_RELEASES;
+use crate::groups::STREAM_V5;
 use crate::input::Input;
 use crate::output::{push_length, push_string};
 use crate::{
@@ -24,7 +24,7 @@ const VERSION: u16 = 11;
 /// Encodes a string as a `DUMP` payload.
 pub fn dump_string(value: &[u8]) -> Vec<u8> {
     let mut payload = Vec::with_capacity(value.len() + OVERHEAD_MAX);
-    payload.push(code::STRING);
+    payload.push(code::TYPE_STRING);
     push_string(&mut payload, value);
     append_footer(payload)
 }
@@ -35,7 +35,7 @@ pub fn write_long_string<'a>(
     runs: impl Iterator<Item = &'a [u8]>,
     mut write: impl FnMut(&[u8]),
 ) {
-    let (mut head, mut digest) = (vec![code::STRING], CRC.digest());
+    let (mut head, mut digest) = (vec![code::TYPE_STRING], CRC.digest());
     push_length(&mut head, length);
     let mut covered = |bytes: &[u8]| {
         update_digest(&mut digest, bytes);
@@ -51,13 +51,13 @@ pub fn write_long_string<'a>(
 pub fn dump_collection(collection: &Collection) -> Vec<u8> {
     let (outline, state) = (collection.summary(), collection.stream_state());
     let code = outline.type_code(state);
-    let (mut payload, needs_redis_8_8) = (vec![code], code == WITH_RELEASES);
+    let (mut payload, needs_redis_8_8) = (vec![code], code == STREAM_V5);
     outline.write_start(code, &mut payload);
     outline.write_chunk(code, collection.output_elements(), &mut payload, needs_redis_8_8);
     outline.write_end(code, state, &mut payload);
     let version = match code {
-        WITH_RELEASES => REDIS_8_8,
-        fields::REDIS_CODE => REDIS_7_4,
+        STREAM_V5 => REDIS_8_8,
+        fields::REDIS_HASH_TYPE => REDIS_7_4,
         _ => VERSION,
     };
     append_versioned_footer(payload, version)
@@ -65,7 +65,7 @@ pub fn dump_collection(collection: &Collection) -> Vec<u8> {
 
 /// Returns whether a payload from [`dump_collection`] has expiring hash fields.
 pub fn has_deadlines(payload: &[u8]) -> bool {
-    payload.first() == Some(&fields::REDIS_CODE)
+    payload.first() == Some(&fields::REDIS_HASH_TYPE)
 }
 
 fn append_footer(payload: Vec<u8>) -> Vec<u8> {
@@ -95,48 +95,48 @@ fn update_digest(digest: &mut Digest, bytes: &[u8]) {
 ///
 /// # Errors
 /// [`Error::Checksum`] if the last eight bytes are wrong, others if the value is malformed.
-pub fn read(payload: &[u8]) -> Result<Value, Error> {
-    read_long(payload, usize::MAX, u16::MAX)
+pub fn read_value(payload: &[u8]) -> Result<Value, Error> {
+    read_with_limits(payload, usize::MAX, u16::MAX)
 }
 
-/// Like [`read_up_to`], with the RDB version of Redis 7.4 as the maximum.
+/// Like [`read_legacy`], with the RDB version of Redis 7.4 as the maximum.
 ///
 /// # Errors
-/// See `read_up_to`.
-pub fn read_within(payload: &[u8], size_max: usize) -> Result<Value, Error> {
-    read_up_to(payload, size_max, REDIS_7_4)
+/// See `read_legacy`.
+pub fn read_as_redis_7_4(payload: &[u8], size_max: usize) -> Result<Value, Error> {
+    read_legacy(payload, size_max, REDIS_7_4)
 }
 
-/// Like [`read_long`], but limits strings and elements to 1 MiB, as before cluster version 4.
+/// Like [`read_with_limits`], but limits strings and elements to 1 MiB, as before cluster version 4.
 ///
 /// # Errors
-/// See `read_long`.
-pub fn read_up_to(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
-    decode(payload, [VALUE_MAX, size_max], version_max, ClusterVersion::THIRD.rules())
+/// See `read_with_limits`.
+pub fn read_legacy(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
+    decode_payload(payload, [VALUE_MAX, size_max], version_max, ClusterVersion::THIRD.rules())
 }
 
-/// As [`read`], but a value that expands to more than about `size_max` bytes is [`Value::TooLarge`].
+/// As [`read_value`], but a value that expands to more than about `size_max` bytes is [`Value::TooLarge`].
 ///
 /// # Errors
-/// Also [`Error::Version`] if the version is neither Valkey 9's nor at most `version_max`.
-pub fn read_long(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
-    read_with_rules(payload, size_max, version_max, Rules::NEWEST)
+/// Also [`Error::UnknownVersion`] if the version is neither Valkey 9's nor at most `version_max`.
+pub fn read_with_limits(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
+    read_with_version_rules(payload, size_max, version_max, Rules::NEWEST)
 }
 
-/// Like [`read_long`], but returns [`Value::Unsupported`] for a type that `rules` does not allow.
+/// Like [`read_with_limits`], but returns [`Value::Unsupported`] for a type that `rules` does not allow.
 ///
 /// # Errors
-/// See `read_long`.
-pub fn read_with_rules(
+/// See `read_with_limits`.
+pub fn read_with_version_rules(
     payload: &[u8],
     size_max: usize,
     version_max: u16,
     rules: Rules,
 ) -> Result<Value, Error> {
-    decode(payload, [LONG_VALUE_MAX.min(size_max), size_max], version_max, rules)
+    decode_payload(payload, [LONG_VALUE_MAX.min(size_max), size_max], version_max, rules)
 }
 
-fn decode(
+fn decode_payload(
     payload: &[u8],
     [text_max, size_max]: [usize; 2],
     version_max: u16,
@@ -146,17 +146,17 @@ fn decode(
     let mut input = Input::new(body);
     (input.string_bytes_max, input.version_rules) = (text_max, rules);
     if version_max <= REDIS_7_4 {
-        input.listpack_decoder = packed::unchecked_listpack;
+        input.listpack_decoder = packed::decode_listpack_unchecked;
     }
     let code = input.read_byte()?;
-    value::read(&mut input, code, version, size_max)
+    value::read_value(&mut input, code, version, size_max)
 }
 
 /// Encodes function libraries as a `FUNCTION DUMP` payload.
 pub fn encode_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut payload = Vec::new();
     for source in sources {
-        payload.push(code::FUNCTIONS);
+        payload.push(code::OP_FUNCTIONS);
         push_string(&mut payload, source);
     }
     append_footer(payload)
@@ -165,13 +165,13 @@ pub fn encode_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> 
 /// Returns the source code of each library in a `FUNCTION DUMP` payload.
 ///
 /// # Errors
-/// As for [`read_up_to`], with the RDB version of Redis 8.8 as the maximum.
+/// As for [`read_legacy`], with the RDB version of Redis 8.8 as the maximum.
 pub fn read_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let (mut input, mut sources, mut room) =
         (Input::new(verify_footer(payload, REDIS_8_8)?.0), Vec::new(), VALUE_MAX);
     while let Ok(code) = input.read_byte() {
         let source =
-            input.string_within(room)?.filter(|it| code == code::FUNCTIONS && !it.is_empty());
+            input.string_up_to(room)?.filter(|it| code == code::OP_FUNCTIONS && !it.is_empty());
         let source = source.ok_or(Error::Invalid("library"))?;
         room = room.saturating_sub(source.len());
         sources.push(source);
@@ -184,7 +184,7 @@ fn verify_footer(payload: &[u8], version_max: u16) -> Result<(&[u8], u16), Error
     let (body, version) = covered.split_last_chunk().ok_or(Error::Checksum)?;
     let version = u16::from_le_bytes(*version);
     if version > version_max && version != VALKEY_VERSION {
-        return Err(Error::Version(version));
+        return Err(Error::UnknownVersion(version));
     }
     if checksum_of(covered) != u64::from_le_bytes(*checksum) {
         return Err(Error::Checksum);

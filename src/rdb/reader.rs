@@ -7,7 +7,7 @@ use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
 use crate::value::LayoutField::{Bytes, Lengths, Repeated, Text};
-use crate::value::{self, Kind, Value, skip, skip_key_metadata, skip_module};
+use crate::value::{self, TypeName, Value, skip, skip_key_metadata, skip_module};
 use crate::{Error, REDIS_8_8, VALKEY_VERSION, code, is_redis_8};
 
 /// An RDB file reader. It makes small reads, so the source should be buffered. It reads nothing past the checksum.
@@ -32,7 +32,7 @@ pub enum Item {
     /// A function library that was not decoded, with its name if known.
     SkippedLibrary(Vec<u8>),
     /// A module's data outside of keys.
-    ModuleData(Kind),
+    ModuleData(TypeName),
     /// Valkey was receiving slots from another node. Their keys in this snapshot are incomplete copies.
     SlotImport,
 }
@@ -72,7 +72,7 @@ impl<R: Read> Reader<R> {
                 stream_database: 0,
                 failed_key: None,
             }),
-            version => Err(Error::Version(version)),
+            version => Err(Error::UnknownVersion(version)),
         }
     }
 
@@ -109,15 +109,15 @@ impl<R: Read> Reader<R> {
         let (input, mut expiry_ms, mut metadata) = (&mut self.input, None, None);
         let item = loop {
             match input.read_byte()? {
-                code::END => return self.verify_checksum().map(|()| None),
-                code::DATABASE => self.database = input.length()?,
-                code::EXPIRY_MS => expiry_ms = Some(i64::from_le_bytes(input.read_array()?)),
-                code::EXPIRY_SECONDS => {
+                code::OP_EOF => return self.verify_checksum().map(|()| None),
+                code::OP_SELECT_DB => self.database = input.read_len()?,
+                code::OP_EXPIRY_MS => expiry_ms = Some(i64::from_le_bytes(input.read_array()?)),
+                code::OP_EXPIRY_SECONDS => {
                     expiry_ms = Some(i64::from(i32::from_le_bytes(input.read_array()?)) * 1_000);
                 }
-                code::TABLE_SIZES => skip(input, &[Lengths(2)])?,
-                code::PROPERTY => {
-                    let (name, value) = (input.string_within(16)?, input.string_within(20)?);
+                code::OP_RESIZE_DB => skip(input, &[Lengths(2)])?,
+                code::OP_AUX_FIELD => {
+                    let (name, value) = (input.string_up_to(16)?, input.string_up_to(20)?);
                     let number = value.and_then(|it| u64::try_from(decimal::read(&it)?).ok());
                     match (name.as_deref(), number) {
                         (Some(b"aof-base"), Some(1..)) => self.is_aof_base = true,
@@ -125,35 +125,37 @@ impl<R: Read> Reader<R> {
                         _ => {}
                     }
                 }
-                code::FREQUENCY => skip(input, &[Bytes(1)])?,
-                code::IDLE_TIME => skip(input, &[Lengths(1)])?,
-                code::SLOT_INFO => skip(input, &[Lengths(3)])?,
-                code::MODULE_DATA => break Item::ModuleData(skip_module(input)?),
-                code::FUNCTIONS => {
-                    break input.string()?.map_or(Item::SkippedLibrary(Vec::new()), Item::Library);
+                code::OP_LFU_FREQUENCY => skip(input, &[Bytes(1)])?,
+                code::OP_IDLE_TIME => skip(input, &[Lengths(1)])?,
+                code::OP_SLOT_INFO => skip(input, &[Lengths(3)])?,
+                code::OP_MODULE_AUX => break Item::ModuleData(skip_module(input)?),
+                code::OP_FUNCTIONS => {
+                    break input
+                        .read_string()?
+                        .map_or(Item::SkippedLibrary(Vec::new()), Item::Library);
                 }
-                code::FUNCTIONS_PRERELEASE => {
+                code::OP_FUNCTIONS_PRERELEASE => {
                     let name = first_line(input)?;
                     // Skip the engine name, an optional description and the source code.
                     skip(input, &[Text, Repeated(&[Text]), Text])?;
                     break Item::SkippedLibrary(name);
                 }
-                code::SLOT_IMPORT if self.version >= VALKEY_VERSION => {
+                code::OP_SLOT_IMPORT if self.version >= VALKEY_VERSION => {
                     skip(input, &[Text, Repeated(&[Lengths(2)])])?;
                     break Item::SlotImport;
                 }
-                code::KEY_METADATA if is_redis_8(self.version) => {
+                code::OP_KEY_METADATA if is_redis_8(self.version) => {
                     metadata = Some(skip_key_metadata(input)?);
                 }
                 // This is an unknown opcode (opcodes count down from 255), so no key follows.
                 code @ 0x80.. => return Err(Error::UnknownType(code)),
-                code if code > code::ARRAY => {
-                    self.failed_key = input.string_within(VALUE_MAX).ok().flatten();
+                code if code > code::TYPE_ARRAY => {
+                    self.failed_key = input.string_up_to(VALUE_MAX).ok().flatten();
                     return Err(Error::UnknownType(code));
                 }
                 code => {
-                    let key = input.string_within(VALUE_MAX)?;
-                    let value = value::read(input, code, self.version, usize::MAX);
+                    let key = input.string_up_to(VALUE_MAX)?;
+                    let value = value::read_value(input, code, self.version, usize::MAX);
                     let value = value.inspect_err(|_| self.failed_key.clone_from(&key))?;
                     let value = metadata.unwrap_or(value);
                     break Item::Key(Record { database: self.database, key, value, expiry_ms });
@@ -173,5 +175,5 @@ impl<R: Read> Reader<R> {
 }
 
 fn first_line(input: &mut Input<impl Read>) -> Result<Vec<u8>, Error> {
-    Ok(input.string()?.into_iter().flatten().take_while(|&byte| byte != b'\n').collect())
+    Ok(input.read_string()?.into_iter().flatten().take_while(|&byte| byte != b'\n').collect())
 }

@@ -15,44 +15,46 @@ use sunstar_base::limits::VALUE_MAX;
 use crate::input::Input;
 use crate::output::{Output, push_string};
 use crate::packed::{self, Listpack};
-use crate::{Collection, Element, Error, Kind, StreamId, Type, Value, groups};
+use crate::{Collection, Element, Error, StreamId, Type, TypeName, Value, groups};
 
 // The flags of a stream entry.
-const DELETED: u64 = 1;
-const SAME_FIELDS: u64 = 2;
+const FLAG_DELETED: u64 = 1;
+const FLAG_SAME_FIELDS: u64 = 2;
 
 /// The target size of a written listpack node, and the size limit of a node that is read, which fits any valid entry.
-pub(crate) const NODE_BYTES: usize = 4 << 10;
-const NODE_BYTES_MAX: usize = 4 * VALUE_MAX;
+pub(crate) const LISTPACK_TARGET_BYTES: usize = 4 << 10;
+const LISTPACK_BYTES_MAX: usize = 4 * VALUE_MAX;
 
-const INVALID: Error = Error::Invalid("stream");
+const INVALID_STREAM: Error = Error::Invalid("stream");
 
 /// Reads a stream with type code 15, 19, 21, 26 or 27.
-pub(crate) fn read(
+pub(crate) fn read_stream(
     input: &mut Input<impl Read>,
     code: u8,
-    size_max: usize,
+    total_bytes_max: usize,
 ) -> Result<Value, Error> {
     let mut stream = Collection::new(Type::Stream);
     stream.push(&[0; 16], &[0; 16]);
-    let (last_entry_id, string_max) = (StreamId::ZERO, input.string_bytes_max);
-    let mut decoder = Decoder { stream, last_entry_id, string_max, size_max, is_too_large: false };
-    for _ in 0..input.length()? {
-        let base = input.string_within(16)?.filter(|id| id.len() == 16).ok_or(INVALID)?;
-        let limit = if decoder.is_too_large { 0 } else { input.packed_bytes_max(NODE_BYTES_MAX) };
-        match input.string_within(limit)? {
+    let (last_entry_id, string_bytes_max) = (StreamId::ZERO, input.string_bytes_max);
+    let mut decoder =
+        Decoder { stream, last_entry_id, string_bytes_max, total_bytes_max, is_too_large: false };
+    for _ in 0..input.read_len()? {
+        let base = input.string_up_to(16)?.filter(|id| id.len() == 16).ok_or(INVALID_STREAM)?;
+        let limit =
+            if decoder.is_too_large { 0 } else { input.packed_bytes_max(LISTPACK_BYTES_MAX) };
+        match input.string_up_to(limit)? {
             Some(node) => {
                 decoder
-                    .node(StreamId::from_bytes(&base), &node, input.listpack_decoder)
-                    .ok_or(INVALID)?;
+                    .listpack(StreamId::from_bytes(&base), &node, input.listpack_decoder)
+                    .ok_or(INVALID_STREAM)?;
             }
             None => decoder.is_too_large = true,
         }
     }
-    let (length, last) = (input.length()?, StreamId::new(input.length()?, input.length()?));
+    let (length, last) = (input.read_len()?, StreamId::new(input.read_len()?, input.read_len()?));
     if input.version_rules.has_consumer_groups() {
-        let room = size_max.saturating_sub(decoder.stream.size());
-        match groups::read(input, code, length, room)? {
+        let room = total_bytes_max.saturating_sub(decoder.stream.size());
+        match groups::read_stream_state(input, code, length, room)? {
             Some(mut state) => {
                 if code == groups::STREAM_V1 && input.version_rules.estimates_entries_read() {
                     let first =
@@ -66,14 +68,14 @@ pub(crate) fn read(
             }
             None => decoder.is_too_large = true,
         }
-    } else if groups::skip_all(input, code)? > 0 {
-        return Ok(Value::Unsupported(Kind("stream with consumer groups".to_owned())));
+    } else if groups::skip_stream_state(input, code)? > 0 {
+        return Ok(Value::Unsupported(TypeName("stream with consumer groups".to_owned())));
     }
     let Decoder { mut stream, last_entry_id, is_too_large: false, .. } = decoder else {
         return Ok(Value::TooLarge);
     };
     if last < last_entry_id || length != stream.elements().len() as u64 - 1 {
-        return Err(INVALID);
+        return Err(INVALID_STREAM);
     }
     stream.first_value_mut().copy_from_slice(&last.to_bytes());
     Ok(Value::Collection(stream))
@@ -96,16 +98,15 @@ fn estimate_entries_read(
 
 struct Decoder {
     stream: Collection,
-    /// The ID of the last entry in `stream`.
     last_entry_id: StreamId,
-    string_max: usize,
-    size_max: usize,
+    string_bytes_max: usize,
+    total_bytes_max: usize,
     /// Whether the stream has exceeded a size limit, in which case its remaining entries are skipped.
     is_too_large: bool,
 }
 
 impl Decoder {
-    fn node(&mut self, base: StreamId, node: &[u8], listpack: packed::Unpack) -> Option<()> {
+    fn listpack(&mut self, base: StreamId, node: &[u8], listpack: packed::DecodeFn) -> Option<()> {
         let mut flat = Vec::new();
         listpack(node, &mut |text| {
             push_argument(&mut flat, text);
@@ -113,34 +114,35 @@ impl Decoder {
         })?;
         let texts = arguments_of(&flat)?;
         let (rest, [ms, sequence]) = (&mut texts.get(2..)?, base.parts());
-        let names = read_counted(rest, 1)?;
+        let names = read_counted_strings(rest, 1)?;
         read_number(rest)?;
         while !rest.is_empty() && !self.is_too_large {
             let (flags, ms) = (read_number(rest)?, ms.wrapping_add(read_number(rest)?));
             let id = StreamId::new(ms, sequence.wrapping_add(read_number(rest)?));
-            let fields: Vec<&[u8]> = if flags & SAME_FIELDS == 0 {
-                read_counted(rest, 2)?.to_vec()
+            let fields: Vec<&[u8]> = if flags & FLAG_SAME_FIELDS == 0 {
+                read_counted_strings(rest, 2)?.to_vec()
             } else {
                 let values = rest.split_off(..names.len())?;
                 names.iter().zip(values).flat_map(|(&name, &value)| [name, value]).collect()
             };
             read_number(rest)?;
-            if flags & DELETED == 0 {
+            if flags & FLAG_DELETED == 0 {
                 self.push_entry(id, &call_of(fields))?;
             }
         }
         // Count every node against the limit. Otherwise nodes of deleted entries could be decompressed without bound.
-        self.size_max = self.size_max.saturating_sub(node.len());
-        self.is_too_large |= self.size_max == 0;
+        self.total_bytes_max = self.total_bytes_max.saturating_sub(node.len());
+        self.is_too_large |= self.total_bytes_max == 0;
         Some(())
     }
 
     fn push_entry(&mut self, id: StreamId, fields: &[u8]) -> Option<()> {
         self.last_entry_id = (id > self.last_entry_id && !fields.is_empty()).then_some(id)?;
-        // Pace by the expanded size: only payload bytes are metered, and entries share field names in the payload.
+        // Report the decoded size as work done: the meter counts only payload bytes, in which entries share field names.
         sunstar_meter::tick(fields.len() as u64 / 8);
         self.stream.push(&id.to_bytes(), fields);
-        self.is_too_large = fields.len() > self.string_max || self.stream.size() > self.size_max;
+        self.is_too_large =
+            fields.len() > self.string_bytes_max || self.stream.size() > self.total_bytes_max;
         Some(())
     }
 }
@@ -150,17 +152,17 @@ fn read_number(texts: &mut &[&[u8]]) -> Option<u64> {
 }
 
 /// Reads a count, followed by `each` strings per counted item.
-fn read_counted<'a>(texts: &mut &'a [&'a [u8]], each: usize) -> Option<&'a [&'a [u8]]> {
+fn read_counted_strings<'a>(texts: &mut &'a [&'a [u8]], each: usize) -> Option<&'a [&'a [u8]]> {
     let count = usize::try_from(read_number(texts)?).ok()?.checked_mul(each)?;
     texts.split_off(..count)
 }
 
 /// Returns whether Redis 8.8 and other versions encode an entry with these fields differently.
-pub(crate) fn depends_on_version(fields: &[u8]) -> bool {
-    arguments_of(fields).into_iter().flatten().any(packed::depends_on_version)
+pub(crate) fn has_versioned_encoding(fields: &[u8]) -> bool {
+    arguments_of(fields).into_iter().flatten().any(packed::has_versioned_encoding)
 }
 
-/// Writes as many nodes as [`CollectionSummary::add`](crate::CollectionSummary::add) has counted for these entries.
+/// Writes stream entries as listpack nodes, as many as [`CollectionSummary::add`](crate::CollectionSummary::add) counted.
 pub(crate) fn write_nodes<'a>(
     entries: impl Iterator<Item = Element<'a>>,
     out: &mut impl Output,
@@ -169,7 +171,7 @@ pub(crate) fn write_nodes<'a>(
     let mut entries = entries.peekable();
     while entries.peek().is_some() {
         let (mut node, mut size) = (Vec::new(), 0);
-        while size < NODE_BYTES
+        while size < LISTPACK_TARGET_BYTES
             && let Some(Element { name: id, value: fields, .. }) = entries.next()
         {
             size += id.len() + fields.len();
@@ -190,7 +192,7 @@ fn build_node<'a>(entries: &[(StreamId, Vec<&'a [u8]>)], is_for_redis_8_8: bool)
         let ([ms, sequence], pairs) = (id.parts(), fields.len() as u64 / 2);
         let (ms, sequence) = (ms.wrapping_sub(base_ms), sequence.wrapping_sub(base_sequence));
         if fields.iter().step_by(2).eq(names.clone()) {
-            node.push_numbers(&[SAME_FIELDS, ms, sequence]);
+            node.push_numbers(&[FLAG_SAME_FIELDS, ms, sequence]);
             node.push_strings(fields.iter().skip(1).step_by(2).copied());
             node.push_numbers(&[3 + pairs]);
         } else {

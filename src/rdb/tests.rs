@@ -20,12 +20,12 @@ fn items(mut bytes: &[u8]) -> Result<Vec<Item>, Error> {
     Ok(items)
 }
 
-fn key(name: &str, value: Value, expiry_ms: Option<i64>) -> Item {
+fn key_item(name: &str, value: Value, expiry_ms: Option<i64>) -> Item {
     Item::Key(Record { database: 0, key: Some(name.into()), value, expiry_ms })
 }
 
-fn other(name: &str, kind: &str) -> Item {
-    key(name, Value::Unsupported(Kind(kind.into())), None)
+fn ignored(name: &str, kind: &str) -> Item {
+    key_item(name, Value::Unsupported(TypeName(kind.into())), None)
 }
 
 /// Returns a hash whose field `a` expires.
@@ -40,18 +40,18 @@ fn expiring_hash(a: &str) -> Collection {
 fn deadlines_are_written_for_redis_or_for_valkey() {
     for (is_for_valkey, header) in [(false, b"REDIS0012"), (true, b"VALKEY080")] {
         let mut writer = Writer::new(std::io::Cursor::new(Vec::new())).for_valkey(is_for_valkey);
-        writer.collection(b"k", &expiring_hash("1"), None).unwrap();
+        writer.write_collection(b"k", &expiring_hash("1"), None).unwrap();
         let file = writer.finish_file().unwrap().into_inner();
-        let expected = [key("k", Value::Collection(expiring_hash("1")), None)];
+        let expected = [key_item("k", Value::Collection(expiring_hash("1")), None)];
         assert_eq!((&file[..9], &items(&file).unwrap()[..]), (&header[..], &expected[..]));
     }
     let dumped = payload::dump_collection(&expiring_hash("1"));
-    assert_eq!(payload::read(&dumped).unwrap(), Value::Collection(expiring_hash("1")));
-    assert_eq!(payload::read_long(&dumped, 3, u16::MAX).unwrap(), Value::TooLarge);
+    assert_eq!(payload::read_value(&dumped).unwrap(), Value::Collection(expiring_hash("1")));
+    assert_eq!(payload::read_with_limits(&dumped, 3, u16::MAX).unwrap(), Value::TooLarge);
 }
 
 /// Returns a key that holds a collection. `elements` is a space-separated list of `name=value`.
-fn key_with(name: &str, kind: Type, elements: &str) -> Item {
+fn collection_item(name: &str, kind: Type, elements: &str) -> Item {
     let mut collection = Collection::new(kind);
     for (name, value) in elements.split(' ').filter_map(|element| element.split_once('=')) {
         match kind {
@@ -61,7 +61,7 @@ fn key_with(name: &str, kind: Type, elements: &str) -> Item {
             _ => collection.push(name.as_bytes(), value.as_bytes()),
         }
     }
-    key(name, Value::Collection(collection), None)
+    key_item(name, Value::Collection(collection), None)
 }
 
 /// Sorts a collection's elements by name, because servers write hash tables in arbitrary order.
@@ -78,13 +78,13 @@ fn sorted_by_name(mut item: Item) -> Item {
 }
 
 /// Wraps `body` in an RDB file of version 12 without a checksum.
-fn snapshot(body: &[u8]) -> Vec<u8> {
+fn rdb_file(body: &[u8]) -> Vec<u8> {
     [b"REDIS0012", body, b"\xff\0\0\0\0\0\0\0\0"].concat()
 }
 
 #[test]
 fn real_snapshots_yield_values_and_report_unsupported_types() {
-    let string = |name, value: &str, expiry| key(name, Value::String(value.into()), expiry);
+    let string = |name, value: &str, expiry| key_item(name, Value::String(value.into()), expiry);
     let mut expected = vec![
         string("string:plain", "hello", None),
         string("string:8", "-7", None),
@@ -95,15 +95,15 @@ fn real_snapshots_yield_values_and_report_unsupported_types() {
     ];
     let long = "x".repeat(100);
     expected.extend([
-        key_with("list:a", Type::List, "=1 =b"),
-        key_with("set:numbers", Type::Set, "1= 2="),
-        key_with("set:small", Type::Set, "a= b="),
-        key_with("set:large", Type::Set, &format!("a= {long}=")),
-        key_with("zset:small", Type::SortedSet, "a=1"),
-        key_with("zset:large", Type::SortedSet, &format!("a=1.5 {long}=inf")),
-        key_with("hash:small", Type::Hash, "a=1"),
-        key_with("hash:large", Type::Hash, &format!("a={long}")),
-        sorted_by_name(key("stream:a", Value::Collection(find_stream(FIXTURES[0])), None)),
+        collection_item("list:a", Type::List, "=1 =b"),
+        collection_item("set:numbers", Type::Set, "1= 2="),
+        collection_item("set:small", Type::Set, "a= b="),
+        collection_item("set:large", Type::Set, &format!("a= {long}=")),
+        collection_item("zset:small", Type::SortedSet, "a=1"),
+        collection_item("zset:large", Type::SortedSet, &format!("a=1.5 {long}=inf")),
+        collection_item("hash:small", Type::Hash, "a=1"),
+        collection_item("hash:large", Type::Hash, &format!("a={long}")),
+        sorted_by_name(key_item("stream:a", Value::Collection(find_stream(FIXTURES[0])), None)),
     ]);
     let traits =
         [(0, 3, false), (1, 3, false), (1, 0, true), (1, 3, true), (1, 3, true), (1, 3, true)];
@@ -112,9 +112,9 @@ fn real_snapshots_yield_values_and_report_unsupported_types() {
         expected.extend([("hash:small-expiring", "1"), ("hash:large-expiring", &long)].map(
             |(name, a)| {
                 if fields_expire {
-                    key(name, Value::Collection(expiring_hash(a)), None)
+                    key_item(name, Value::Collection(expiring_hash(a)), None)
                 } else {
-                    key_with(name, Type::Hash, &format!("a={a} b=2"))
+                    collection_item(name, Type::Hash, &format!("a={a} b=2"))
                 }
             },
         ));
@@ -143,16 +143,16 @@ fn consumer_groups_round_trip_unless_inconsistent() {
         let mut state = stream.stream_state().clone();
         let [group] = &mut state.groups[..] else { panic!("{stream:?}") };
         let (entry, id) = (group.pending[0], StreamId::new(1, 1));
-        assert_eq!((group.last_id, entry.id, entry.owner, entry.count), (id, id, Some(0), 1));
+        assert_eq!((group.last_id, entry.id, entry.owner, entry.deliveries), (id, id, Some(0), 1));
         assert_eq!([&group.name[..], &group.consumers[0].name], [&b"group"[..], b"reader"]);
         let mut writer = Writer::new(std::io::Cursor::new(Vec::new()));
-        writer.collection(b"k", &stream, None).unwrap();
+        writer.write_collection(b"k", &stream, None).unwrap();
         let file = writer.finish_file().unwrap().into_inner();
         assert_eq!((&file[..9], &find_stream(&file)), (&b"REDIS0011"[..], &stream));
         group.pending.push(entry);
         stream.set_stream_state(state);
         assert!(matches!(
-            payload::read(&payload::dump_collection(&stream)),
+            payload::read_value(&payload::dump_collection(&stream)),
             Err(Error::Invalid(_))
         ));
     }
@@ -160,30 +160,33 @@ fn consumer_groups_round_trip_unless_inconsistent() {
 
 #[test]
 fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
-    const MODULE: &[u8] =
+    const MODULE_VALUE: &[u8] =
         b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x02\x01\x05\x03four\x04eight...\x05\x01s\0";
     let cases: [(&[u8], Item); 10] = [
-        (b"\x01\x01k\x02\x01a\xc0\x01", key_with("k", Type::List, "=a =1")),
-        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", key_with("k", Type::SortedSet, "a=1.5 b=inf")),
-        (b"\x09\x01k\x08\x01\x01f\x01\x01v.\xff", key_with("k", Type::Hash, "f=v")),
+        (b"\x01\x01k\x02\x01a\xc0\x01", collection_item("k", Type::List, "=a =1")),
+        (
+            b"\x03\x01k\x02\x01a\x031.5\x01b\xfe",
+            collection_item("k", Type::SortedSet, "a=1.5 b=inf"),
+        ),
+        (b"\x09\x01k\x08\x01\x01f\x01\x01v.\xff", collection_item("k", Type::Hash, "f=v")),
         (
             b"\x0a\x01k\x14\x14\0\0\0\x0f\0\0\0\x02\0\0\xf0\xfe\xff\xff\x05\x40\x01x\xff",
-            key_with("k", Type::List, "=-2 =x"),
+            collection_item("k", Type::List, "=-2 =x"),
         ),
-        (b"\x16\x01k\x01\0\x01f\x01v", key_with("k", Type::Hash, "f=v")),
+        (b"\x16\x01k\x01\0\x01f\x01v", collection_item("k", Type::Hash, "f=v")),
         (
             b"\x17\x01k\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\0\x01\xff",
-            key_with("k", Type::Hash, "f=v"),
+            collection_item("k", Type::Hash, "f=v"),
         ),
-        (&[b"\x07\x01k", MODULE].concat(), other("k", "ReJSON-RL")),
-        (&[b"\xf7", MODULE].concat(), Item::ModuleData(Kind("ReJSON-RL".into()))),
+        (&[b"\x07\x01k", MODULE_VALUE].concat(), ignored("k", "ReJSON-RL")),
+        (&[b"\xf7", MODULE_VALUE].concat(), Item::ModuleData(TypeName("ReJSON-RL".into()))),
         (b"\xf6\x01n\x03LUA\x01\x01d\x01c", Item::SkippedLibrary(b"n".into())),
-        (b"\xfd\x02\0\0\0\0\x01k\0", key("k", Value::String(Vec::new()), Some(2_000))),
+        (b"\xfd\x02\0\0\0\0\x01k\0", key_item("k", Value::String(Vec::new()), Some(2_000))),
     ];
     for (body, item) in cases {
-        assert_eq!(items(&snapshot(body)).unwrap(), [item]);
+        assert_eq!(items(&rdb_file(body)).unwrap(), [item]);
     }
-    let importing = [b"VALKEY080", &snapshot(b"\xf3\x01j\x01\0\x09")[9..]].concat();
+    let importing = [b"VALKEY080", &rdb_file(b"\xf3\x01j\x01\0\x09")[9..]].concat();
     assert_eq!(items(&importing).unwrap(), [Item::SlotImport]);
     assert_eq!(items(b"REDIS0004\xff").unwrap(), []);
 }
@@ -191,15 +194,15 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
 /// The layouts come from `DUMP` in Redis 8.6 and 8.8. Another key follows each value, to detect reading too far.
 #[test]
 fn redis_8_types_are_read_or_reported_as_unsupported() {
-    const NODE: &[u8] = b"\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x1d\x1d\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81f\x02\0\x01\
+    const BODY: &[u8] = b"\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x1d\x1d\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81f\x02\0\x01\
         \x02\x01\0\x01\0\x01\x81v\x02\x04\x01\xff\x01\x01\x01\x01\x01\0\0\x01";
-    const ID: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01";
+    const ENTRY_ID: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01";
     const NO_PRODUCER: &[u8] = b"\x40\x64\x40\x64\0\0\0";
     let mut stream = Collection::new(Type::Stream);
-    stream.push(&[0; 16], ID);
-    stream.push(ID, &sunstar_base::call::call_of(["f", "v"]));
+    stream.push(&[0; 16], ENTRY_ID);
+    stream.push(ENTRY_ID, &sunstar_base::call::call_of(["f", "v"]));
     let (mut grouped, id) = (stream.clone(), StreamId::new(1, 1));
-    let pending = vec![PendingEntry { id, owner: None, time_ms: 0, count: 1 }];
+    let pending = vec![PendingEntry { id, owner: None, delivered_ms: 0, deliveries: 1 }];
     let (name, entries_read, consumers) = ("g".into(), Some(1), Vec::new());
     let groups = vec![ConsumerGroup {
         name,
@@ -210,23 +213,27 @@ fn redis_8_types_are_read_or_reported_as_unsupported() {
         unowned_pending: vec![id],
     }];
     grouped.set_stream_state(StreamState { groups, ..StreamState::default() });
-    let stream = key("k", Value::Collection(stream), None);
-    let released = [b"\x01\x01g\x01\x01\x01\x01", ID, &[0; 8], b"\x01\0\x01", ID].concat();
+    let stream = key_item("k", Value::Collection(stream), None);
+    let released =
+        [b"\x01\x01g\x01\x01\x01\x01", ENTRY_ID, &[0; 8], b"\x01\0\x01", ENTRY_ID].concat();
     let cases: [(&[&[u8]], Item); 5] = [
-        (&[b"\x1b\x01k", NODE, b"\0", NO_PRODUCER], stream.clone()),
+        (&[b"\x1b\x01k", BODY, b"\0", NO_PRODUCER], stream.clone()),
         (
-            &[b"\x1a\x01k", NODE, b"\0\x40\x64\x40\x64\x01\x04prod\x01\x04iid1\x01\x01\x01\0"],
+            &[b"\x1a\x01k", BODY, b"\0\x40\x64\x40\x64\x01\x04prod\x01\x04iid1\x01\x01\x01\0"],
             stream,
         ),
-        (&[b"\x1b\x01k", NODE, &released, NO_PRODUCER], key("k", Value::Collection(grouped), None)),
-        (&[b"\x1c\x01k\x03\x01\0\0\x03\x01x\x01\x01eight...\x03\0\x04long"], other("k", "array")),
-        // This case is synthetic, since only modules attach metadata.
-        (&[b"\xf3\x01name\x02\x05\0\0\x01k\x01v"], other("k", "key with a module's metadata")),
+        (
+            &[b"\x1b\x01k", BODY, &released, NO_PRODUCER],
+            key_item("k", Value::Collection(grouped), None),
+        ),
+        (&[b"\x1c\x01k\x03\x01\0\0\x03\x01x\x01\x01eight...\x03\0\x04long"], ignored("k", "array")),
+        // This payload is handwritten, because only Redis modules attach metadata to keys.
+        (&[b"\xf3\x01name\x02\x05\0\0\x01k\x01v"], ignored("k", "key with a module's metadata")),
     ];
     for (parts, item) in cases {
         let file =
-            [b"REDIS0014", &snapshot(&[&parts.concat()[..], b"\0\x01n\0"].concat())[9..]].concat();
-        assert_eq!(items(&file).unwrap(), [item, key("n", Value::String(Vec::new()), None)]);
+            [b"REDIS0014", &rdb_file(&[&parts.concat()[..], b"\0\x01n\0"].concat())[9..]].concat();
+        assert_eq!(items(&file).unwrap(), [item, key_item("n", Value::String(Vec::new()), None)]);
     }
 }
 
@@ -242,8 +249,9 @@ fn packed_list(length: u32, repeated: &[u8]) -> Vec<u8> {
 fn only_the_two_known_backlen_encodings_are_accepted() {
     for (length, wide) in [(16_378, &b"\0\xff\xff"[..]), (2_097_146, b"\0\xff\xff\xff")] {
         let read =
-            |size| items(&snapshot(&[b"\x12\x01k", &packed_list(length, size)[..]].concat()));
-        let list = [key_with("k", Type::List, &format!("=a ={} =b", "x".repeat(length as usize)))];
+            |size| items(&rdb_file(&[b"\x12\x01k", &packed_list(length, size)[..]].concat()));
+        let list =
+            [collection_item("k", Type::List, &format!("=a ={} =b", "x".repeat(length as usize)))];
         let (narrow, wrong) = ([b"\x7f", &wide[2..]].concat(), [b"\x01", &wide[1..]].concat());
         assert!(read(wide).unwrap() == list && read(&narrow).unwrap() == list, "{length}");
         assert!(matches!(read(&wrong), Err(Error::Invalid(_))));
@@ -254,7 +262,7 @@ fn only_the_two_known_backlen_encodings_are_accepted() {
 fn restore_before_cluster_version_4_does_not_check_backlens() {
     let mut payload = [b"\x12", &packed_list(16_378, b"\x7f\xff")[..], b"\x0c\0"].concat();
     payload.extend(CRC.checksum(&payload).to_le_bytes());
-    let last = |version_max| match payload::read_up_to(&payload, usize::MAX, version_max) {
+    let last = |version_max| match payload::read_legacy(&payload, usize::MAX, version_max) {
         Ok(Value::Collection(list)) => list.elements().last().unwrap()[1].to_vec(),
         other => panic!("{other:?}"),
     };
@@ -264,10 +272,10 @@ fn restore_before_cluster_version_4_does_not_check_backlens() {
 #[test]
 fn a_newer_version_is_read_up_to_the_first_unknown_type() {
     for header in [b"REDIS0015", b"VALKEY081"] {
-        let file = |body| [header, &snapshot(body)[9..]].concat();
+        let file = |body| [header, &rdb_file(body)[9..]].concat();
         assert_eq!(
             items(&file(b"\0\x01k\0")).unwrap(),
-            [key("k", Value::String(Vec::new()), None)]
+            [key_item("k", Value::String(Vec::new()), None)]
         );
         assert!(matches!(items(&file(b"\0\x01k\0\xf2\x81")), Err(Error::UnknownType(242))));
     }
@@ -282,10 +290,10 @@ fn corruption_is_rejected_at_every_offset() {
         flipped[at] ^= 0x10;
         assert!(items(&flipped).is_err(), "flipped at {at}");
     }
-    assert!(matches!(items(b"REDIS0000"), Err(Error::Version(0))));
-    assert!(matches!(items(&snapshot(b"\x06\x01k")), Err(Error::UnknownType(6))));
-    assert!(matches!(items(&snapshot(b"\0\x01k\x81exabytes")), Err(Error::Truncated)));
-    assert!(matches!(items(&snapshot(b"\0\x01k\xc3\x81exabytes\x01")), Err(Error::Invalid(_))));
+    assert!(matches!(items(b"REDIS0000"), Err(Error::UnknownVersion(0))));
+    assert!(matches!(items(&rdb_file(b"\x06\x01k")), Err(Error::UnknownType(6))));
+    assert!(matches!(items(&rdb_file(b"\0\x01k\x81exabytes")), Err(Error::Truncated)));
+    assert!(matches!(items(&rdb_file(b"\0\x01k\xc3\x81exabytes\x01")), Err(Error::Invalid(_))));
 }
 
 #[test]
@@ -297,12 +305,12 @@ fn values_round_trip_at_every_encoding_boundary() {
         lengths.map(|length| vec![7; length]).into_iter().chain(numbers.split(' ').map(Vec::from))
     {
         let (value, dumped) = (Value::String(text.clone()), payload::dump_string(&text));
-        assert!(payload::read(&dumped).unwrap() == value);
-        let old = payload::read_within(&dumped, usize::MAX).unwrap();
+        assert!(payload::read_value(&dumped).unwrap() == value);
+        let old = payload::read_as_redis_7_4(&dumped, usize::MAX).unwrap();
         assert!(old == if text.len() > VALUE_MAX { Value::TooLarge } else { value.clone() });
         let expiry_ms = (text.len() % 2 == 0).then_some(5);
         writer.string(b"k", &text, expiry_ms).unwrap();
-        expected.push(key("k", value, expiry_ms));
+        expected.push(key_item("k", value, expiry_ms));
     }
     assert!(items(&writer.finish().unwrap()).unwrap() == expected);
 }
@@ -317,7 +325,7 @@ fn stream_encoding_is_paced_by_its_expanded_size() {
     stream.push(&id(0), &id(100));
     (1..=100).for_each(|ms| stream.push(&id(ms), &fields));
     sunstar_meter::begin_call(u64::MAX);
-    let before = sunstar_meter::total_used();
+    let before = sunstar_meter::total_work_used();
     payload::dump_collection(&stream);
-    assert!(sunstar_meter::total_used() - before - sunstar_meter::used() >= 10_000);
+    assert!(sunstar_meter::total_work_used() - before - sunstar_meter::used() >= 10_000);
 }

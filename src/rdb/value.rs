@@ -18,14 +18,14 @@ pub enum Value {
     /// The value was skipped because it, or one of its elements, exceeds the size limit.
     TooLarge,
     /// The value was skipped because its type is not supported.
-    Unsupported(Kind),
+    Unsupported(TypeName),
 }
 
 /// The name of a type, such as `array`, or a module's `TYPE`, such as `ReJSON-RL`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Kind(pub String);
+pub struct TypeName(pub String);
 
-impl fmt::Display for Kind {
+impl fmt::Display for TypeName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -44,49 +44,51 @@ pub(crate) enum LayoutField {
     Repeated(&'static [Self]),
 }
 
-const EXPIRING_HASH: &str = "hash with expiring fields";
-const MODULE_CODE: u8 = 7;
-const DATE: LayoutField = Bytes(8);
-const EXPIRING_FIELDS: LayoutField = Repeated(&[Lengths(1), Text, Text]);
+const EXPIRING_HASH_NAME: &str = "hash with expiring fields";
+const MODULE_TYPE_CODE: u8 = 7;
+const EXPIRY_LAYOUT: LayoutField = Bytes(8);
+const EXPIRING_FIELDS_LAYOUT: LayoutField = Repeated(&[Lengths(1), Text, Text]);
 
-/// Reads a value with type code `code` in RDB version `version`.
-pub(crate) fn read(
+pub(crate) fn read_value(
     input: &mut Input<impl Read>,
     code: u8,
     version: u16,
     size_max: usize,
 ) -> Result<Value, Error> {
-    if let Some(kind) = collection::type_of(code) {
-        return collection::read(input, code, kind, size_max);
+    if let Some(kind) = collection::collection_type(code) {
+        return collection::read_collection(input, code, kind, size_max);
     }
     match code {
-        code::STRING => Ok(input.string()?.map_or(Value::TooLarge, Value::String)),
+        code::TYPE_STRING => Ok(input.read_string()?.map_or(Value::TooLarge, Value::String)),
         22..=25 if input.version_rules.has_expiring_fields() => {
-            fields::read(input, code, version, size_max)
+            fields::read_expiring_hash(input, code, version, size_max)
         }
-        15 | 19 | 21 => stream::read(input, code, size_max),
-        26 | 27 if is_redis_8(version) => stream::read(input, code, size_max),
-        code::ARRAY if is_redis_8(version) => skip_array(input),
-        code::KEY_METADATA if is_redis_8(version) => skip_key_metadata(input),
-        MODULE_CODE => skip_module(input).map(Value::Unsupported),
+        15 | 19 | 21 => stream::read_stream(input, code, size_max),
+        26 | 27 if is_redis_8(version) => stream::read_stream(input, code, size_max),
+        code::TYPE_ARRAY if is_redis_8(version) => skip_array(input),
+        code::OP_KEY_METADATA if is_redis_8(version) => skip_key_metadata(input),
+        MODULE_TYPE_CODE => skip_module(input).map(Value::Unsupported),
         _ => {
-            let (name, fields) = layout(code, version).ok_or(Error::UnknownType(code))?;
+            let (name, fields) =
+                skipped_type_layout(code, version).ok_or(Error::UnknownType(code))?;
             skip(input, fields)?;
-            Ok(Value::Unsupported(Kind(name.to_owned())))
+            Ok(Value::Unsupported(TypeName(name.to_owned())))
         }
     }
 }
 
 /// Returns the name and layout of a type that cluster versions before 5 skip. Type 6 (from release candidates of
 /// Redis 4) is absent, because only the module that wrote the value can determine its length.
-fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [LayoutField])> {
+fn skipped_type_layout(code: u8, version: u16) -> Option<(&'static str, &'static [LayoutField])> {
     Some(match code {
-        22 if version >= VALKEY_VERSION => (EXPIRING_HASH, &[Repeated(&[Text, Text, DATE])]),
+        22 if version >= VALKEY_VERSION => {
+            (EXPIRING_HASH_NAME, &[Repeated(&[Text, Text, EXPIRY_LAYOUT])])
+        }
         _ if version >= VALKEY_VERSION => return None,
-        22 => (EXPIRING_HASH, &[EXPIRING_FIELDS]),
-        23 => (EXPIRING_HASH, &[Text]),
-        24 => (EXPIRING_HASH, &[DATE, EXPIRING_FIELDS]),
-        25 => (EXPIRING_HASH, &[DATE, Text]),
+        22 => (EXPIRING_HASH_NAME, &[EXPIRING_FIELDS_LAYOUT]),
+        23 => (EXPIRING_HASH_NAME, &[Text]),
+        24 => (EXPIRING_HASH_NAME, &[EXPIRY_LAYOUT, EXPIRING_FIELDS_LAYOUT]),
+        25 => (EXPIRING_HASH_NAME, &[EXPIRY_LAYOUT, Text]),
         _ => return None,
     })
 }
@@ -95,47 +97,47 @@ fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [LayoutField
 pub(crate) fn skip(input: &mut Input<impl Read>, fields: &[LayoutField]) -> Result<(), Error> {
     fields.iter().try_for_each(|field| match *field {
         Bytes(count) => input.skip(count),
-        Lengths(count) => (0..count).try_for_each(|_| input.length().map(drop)),
+        Lengths(count) => (0..count).try_for_each(|_| input.read_len().map(drop)),
         Text => input.skip_string(),
-        Repeated(fields) => (0..input.length()?).try_for_each(|_| skip(input, fields)),
+        Repeated(fields) => (0..input.read_len()?).try_for_each(|_| skip(input, fields)),
     })
 }
 
 /// Skips a Redis 8.8 array: a count, an optional cursor, and each element's index, tag and value.
 fn skip_array(input: &mut Input<impl Read>) -> Result<Value, Error> {
-    let count = input.length()?;
+    let count = input.read_len()?;
     skip(input, &[Repeated(&[Lengths(1)])])?;
     for _ in 0..count {
-        let field = match [input.length()?, input.length()?] {
+        let field = match [input.read_len()?, input.read_len()?] {
             [_, 0 | 3] => Text,
             [_, 1 | 2] => Bytes(8),
             _ => return Err(Error::Invalid("element of an array")),
         };
         skip(input, &[field])?;
     }
-    Ok(Value::Unsupported(Kind("array".to_owned())))
+    Ok(Value::Unsupported(TypeName("array".to_owned())))
 }
 
 /// Skips the module metadata of the next key, and returns the `Unsupported` value to report for that key.
 pub(crate) fn skip_key_metadata(input: &mut Input<impl Read>) -> Result<Value, Error> {
-    for _ in 0..input.length()? {
+    for _ in 0..input.read_len()? {
         input.skip(4)?;
         skip_module_fields(input)?;
     }
-    Ok(Value::Unsupported(Kind("key with a module's metadata".to_owned())))
+    Ok(Value::Unsupported(TypeName("key with a module's metadata".to_owned())))
 }
 
 /// Skips a module's data: its ID (nine 6-bit letters and a 10-bit version) and tagged fields. Returns the type name.
-pub(crate) fn skip_module(input: &mut Input<impl Read>) -> Result<Kind, Error> {
+pub(crate) fn skip_module(input: &mut Input<impl Read>) -> Result<TypeName, Error> {
     const ID_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let id = input.length()?;
+    let id = input.read_len()?;
     let name = (0..9).map(|at| char::from(ID_ALPHABET[(id >> (58 - 6 * at) & 63) as usize]));
-    skip_module_fields(input).map(|()| Kind(name.collect()))
+    skip_module_fields(input).map(|()| TypeName(name.collect()))
 }
 
 fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
     loop {
-        let field = match input.length()? {
+        let field = match input.read_len()? {
             0 => return Ok(()),
             1 | 2 => Lengths(1),
             3 => Bytes(4),

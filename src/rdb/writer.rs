@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Seek, Write};
 
-use crate::groups::{WITH_ACTIVITY, WITH_RELEASES};
+use crate::groups::{STREAM_V3, STREAM_V5};
 use crate::output::{Output, push_length, push_string};
 use crate::{CRC, Collection, CollectionSummary, Digest, Element, StreamState, code, fields};
 
@@ -21,7 +21,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 impl<W: Write> Writer<W> {
     /// Begins a snapshot, in database 0.
     pub fn new(sink: W) -> Self {
-        let buffer = [&b"REDIS0009"[..], &[code::DATABASE, 0]].concat();
+        let buffer = [&b"REDIS0009"[..], &[code::OP_SELECT_DB, 0]].concat();
         Self {
             out: BufferedSink { sink, digest: CRC.digest(), buffer, result: Ok(()) },
             database: 0,
@@ -35,16 +35,17 @@ impl<W: Write> Writer<W> {
     pub fn with_libraries<'a>(sink: W, codes: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let (mut writer, mut start) = (Self::new(sink), Vec::new());
         for code in codes {
-            start.push(code::FUNCTIONS);
+            start.push(code::OP_FUNCTIONS);
             push_string(&mut start, code);
         }
         if !start.is_empty() {
-            writer.out.buffer = [&b"REDIS0010"[..], &start, &[code::DATABASE, 0]].concat();
+            writer.out.buffer = [&b"REDIS0010"[..], &start, &[code::OP_SELECT_DB, 0]].concat();
         }
         writer
     }
 
-    /// Chooses who can read [disputed](Element::depends_on_version) streams: Redis 8.8 or, by default, all others.
+    /// Encodes [version-dependent](Element::has_versioned_encoding) streams for Redis 8.8 or, by default, for all other
+    /// versions.
     #[must_use]
     pub fn for_redis_8_8(self, is_for_redis_8_8: bool) -> Self {
         Self { is_for_redis_8_8, ..self }
@@ -57,9 +58,9 @@ impl<W: Write> Writer<W> {
     }
 
     /// Selects the database for the keys that follow. Redis accepts databases in any order.
-    pub fn select(&mut self, database: u8) {
+    pub fn select_database(&mut self, database: u8) {
         if std::mem::replace(&mut self.database, database) != database {
-            self.out.put(&[code::DATABASE]);
+            self.out.put(&[code::OP_SELECT_DB]);
             push_length(&mut self.out, database.into());
         }
     }
@@ -69,14 +70,14 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the sink fails.
     pub fn string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) -> io::Result<()> {
-        self.begin_record(code::STRING, key, expiry_ms);
+        self.begin_record(code::TYPE_STRING, key, expiry_ms);
         push_string(&mut self.out, value);
         self.out.take_result()
     }
 
-    /// Begins a string of `length` bytes, which the caller must then supply through [`Self::string_bytes`].
+    /// Begins a string of `length` bytes, which the caller must then supply through [`Self::append_string_bytes`].
     pub fn begin_string(&mut self, key: &[u8], length: usize, expiry_ms: Option<i64>) {
-        self.begin_record(code::STRING, key, expiry_ms);
+        self.begin_record(code::TYPE_STRING, key, expiry_ms);
         push_length(&mut self.out, length);
     }
 
@@ -84,7 +85,7 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// If the sink fails.
-    pub fn string_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn append_string_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.put(bytes);
         self.out.take_result()
     }
@@ -93,7 +94,7 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// If the sink fails.
-    pub fn collection(
+    pub fn write_collection(
         &mut self,
         key: &[u8],
         value: &Collection,
@@ -114,12 +115,14 @@ impl<W: Write> Writer<W> {
         expiry_ms: Option<i64>,
     ) -> CollectionWriter<'a, W> {
         let (type_code, header) = match summary.type_code(state) {
-            fields::REDIS_CODE if self.is_for_valkey => (fields::VALKEY_CODE, Some(b"VALKEY080")),
-            fields::REDIS_CODE => (fields::REDIS_CODE, Some(b"REDIS0012")),
+            fields::REDIS_HASH_TYPE if self.is_for_valkey => {
+                (fields::VALKEY_HASH_TYPE, Some(b"VALKEY080"))
+            }
+            fields::REDIS_HASH_TYPE => (fields::REDIS_HASH_TYPE, Some(b"REDIS0012")),
             // Without consumer groups, omit a stream's counters, so that older servers can still load the file.
             _ if state.groups.is_empty() => (summary.kind() as u8, None),
-            WITH_RELEASES if self.is_for_redis_8_8 => (WITH_RELEASES, Some(b"REDIS0014")),
-            _ => (WITH_ACTIVITY, Some(b"REDIS0011")),
+            STREAM_V5 if self.is_for_redis_8_8 => (STREAM_V5, Some(b"REDIS0014")),
+            _ => (STREAM_V3, Some(b"REDIS0011")),
         };
         self.required_header = self.required_header.max(header);
         self.begin_record(type_code, key, expiry_ms);
@@ -129,7 +132,7 @@ impl<W: Write> Writer<W> {
 
     fn begin_record(&mut self, kind: u8, key: &[u8], expiry_ms: Option<i64>) {
         if let Some(expiry_ms) = expiry_ms {
-            self.out.put(&[code::EXPIRY_MS]);
+            self.out.put(&[code::OP_EXPIRY_MS]);
             self.out.put(&expiry_ms.to_le_bytes());
         }
         self.out.put(&[kind]);
@@ -141,7 +144,7 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the sink fails.
     pub fn finish(mut self) -> io::Result<W> {
-        self.out.flush_with(&[code::END]);
+        self.out.flush_with(&[code::OP_EOF]);
         let BufferedSink { mut sink, digest, result, .. } = self.out;
         result?;
         sink.write_all(&digest.finalize().to_le_bytes())?;

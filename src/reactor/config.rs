@@ -40,7 +40,7 @@ pub struct ReactorConfig {
     /// The maximum number of log writes in flight. More let a slow disk overlap flushes; fewer let batches grow.
     pub log_writes_in_flight_max: usize,
     /// The number of live segments above which groups with entries in the oldest one must take a snapshot. A core with
-    /// a larger state may have more: see [`Reactor::note_free_space`](crate::Reactor::note_free_space).
+    /// a larger state may have more: see [`Reactor::record_free_space`](crate::Reactor::record_free_space).
     pub live_segments_max: usize,
     /// The bytes of applied entries kept in memory for followers a little behind; those further behind have entries
     /// read back from the log.
@@ -49,12 +49,11 @@ pub struct ReactorConfig {
     pub memory_max: u64,
     /// The approximate chunk size, in bytes, for moving a slot to another group. A slot of up to this size is sent
     /// frozen. A larger one is sent while it is served, followed by the changes made meanwhile.
-    pub piece_bytes: usize,
+    pub slot_chunk_bytes: usize,
 }
 
 impl ReactorConfig {
-    /// The wall clock at `now`.
-    pub(crate) fn wall(&self, now: Time) -> WallTime {
+    pub(crate) fn clock(&self, now: Time) -> WallTime {
         WallTime(now.0.saturating_add(self.wall_offset))
     }
 
@@ -90,7 +89,7 @@ impl ReactorConfig {
         }
     }
 
-    /// Returns the size that the node's states may reach by applying entries for which no memory was reserved.
+    /// Returns the total bytes that the node's state machines may reach through entries without a memory reservation.
     pub(crate) const fn overcommit_bytes_max(&self) -> u64 {
         self.memory_max.saturating_add(self.memory_max / OVERCOMMIT_DIVISOR + OVERCOMMIT_BYTES)
     }

@@ -63,7 +63,6 @@ fn kind_from_number(number: u8) -> Option<EntryKind> {
     }
 }
 
-/// Appends a Raft message to a peer's batch.
 pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message: &raft::Message) {
     let term = message.term;
     let body = match &message.body {
@@ -149,63 +148,71 @@ fn refusal_from_wire(refusal: PeerRefusal) -> Refusal {
 }
 
 /// A peer's message, sorted by the part of the reactor that handles it.
-pub(crate) enum Incoming<'a> {
-    /// A message for the group's Raft.
+pub(crate) enum IncomingMessage<'a> {
     Raft(raft::Message),
-    /// A chunk of a snapshot.
     SnapshotChunk(Chunk<'a>),
-    /// The acknowledgement of a chunk of a snapshot.
     SnapshotAck(ChunkAck),
-    /// An announcement of the group's members and leader.
     GroupLocation(GroupLocation),
     /// An administrator's request for the group's leader.
-    AdminRequest { request: u64, body: &'a [u8] },
-    /// The leader's reply to an administrator's request.
-    AdminReply { request: u64, body: &'a [u8] },
-    /// A message for comparing the replicas' state hashes.
+    AdminRequest {
+        request: u64,
+        body: &'a [u8],
+    },
+    AdminReply {
+        request: u64,
+        body: &'a [u8],
+    },
     StateHash(HashMessage),
     /// A message about reserving memory or evicting keys.
     MemoryControl(MemoryMessage<'a>),
-    /// A message about the user table.
     UserSync(UsersMessage<'a>),
-    /// A packet for the Pub/Sub broker.
     PubSub(&'a [u8]),
-    /// The shard map of an epoch.
-    Map { epoch: u64, body: &'a [u8] },
+    Map {
+        epoch: u64,
+        body: &'a [u8],
+    },
     /// A message about slots from the leader of another group.
-    SlotMigration { body: &'a [u8], sender: GroupId, hops: u8 },
+    SlotMigration {
+        body: &'a [u8],
+        sender: GroupId,
+        hops: u8,
+    },
 }
 
 /// Converts a peer's message; `None` if the message or one of its entries is of an unknown kind, or
 /// an entry's index overflows.
-pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Option<Incoming<'_>> {
+pub(crate) fn from_wire(
+    from: NodeId,
+    to: NodeId,
+    message: PeerMessage<'_>,
+) -> Option<IncomingMessage<'_>> {
     let term = message.term;
     let body = match message.body {
         PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
-            let chunk = Chunk { transfer, index, term, offset, last, data };
-            return Some(Incoming::SnapshotChunk(chunk));
+            let chunk = Chunk { transfer, index, term, offset, is_last: last, data };
+            return Some(IncomingMessage::SnapshotChunk(chunk));
         }
         PeerBody::SnapshotAck { transfer, next_offset, failed } => {
-            return Some(Incoming::SnapshotAck(ChunkAck { transfer, next_offset, failed }));
+            return Some(IncomingMessage::SnapshotAck(ChunkAck { transfer, next_offset, failed }));
         }
         PeerBody::Whereabouts { committed, leader, configuration } => {
             let configuration = Configuration::decode(configuration).ok()?;
             let told = GroupLocation { committed, configuration, term, leader };
-            return Some(Incoming::GroupLocation(told));
+            return Some(IncomingMessage::GroupLocation(told));
         }
         PeerBody::AdminRequest { request, body } => {
-            return Some(Incoming::AdminRequest { request, body });
+            return Some(IncomingMessage::AdminRequest { request, body });
         }
         PeerBody::AdminReply { request, body } => {
-            return Some(Incoming::AdminReply { request, body });
+            return Some(IncomingMessage::AdminReply { request, body });
         }
-        PeerBody::State(message) => return Some(Incoming::StateHash(message)),
-        PeerBody::Room(message) => return Some(Incoming::MemoryControl(message)),
-        PeerBody::Users(message) => return Some(Incoming::UserSync(message)),
-        PeerBody::PubSub(body) => return Some(Incoming::PubSub(body)),
-        PeerBody::Map { epoch, body } => return Some(Incoming::Map { epoch, body }),
+        PeerBody::State(message) => return Some(IncomingMessage::StateHash(message)),
+        PeerBody::Room(message) => return Some(IncomingMessage::MemoryControl(message)),
+        PeerBody::Users(message) => return Some(IncomingMessage::UserSync(message)),
+        PeerBody::PubSub(body) => return Some(IncomingMessage::PubSub(body)),
+        PeerBody::Map { epoch, body } => return Some(IncomingMessage::Map { epoch, body }),
         PeerBody::Movement { body, sender, sent } => {
-            return Some(Incoming::SlotMigration { body, sender, hops: sent });
+            return Some(IncomingMessage::SlotMigration { body, sender, hops: sent });
         }
         PeerBody::Unknown { .. } => return None,
         PeerBody::Append { previous_index, previous_term, commit_index, entries } => {
@@ -254,7 +261,7 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
             MessageBody::SurveyResponse { request, standing: Standing { certain, blank, last } }
         }
     };
-    Some(Incoming::Raft(raft::Message { from, to, term, body }))
+    Some(IncomingMessage::Raft(raft::Message { from, to, term, body }))
 }
 
 /// Copies an append's entries out of the frame. This is a follower's only copy: the log and the
@@ -299,7 +306,6 @@ pub(crate) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<k
     Some(kv::Command { sequence: operation.sequence, operation: command })
 }
 
-/// Converts a write's answer to the wire's form.
 pub(crate) fn answer_to_wire(answer: &kv::Answer) -> wire_client::Answer {
     wire_client::Answer {
         status: status_to_wire(answer.status),
@@ -348,7 +354,7 @@ mod tests {
         let frame = scan_trusted(&frame).expect("of our own encoding");
         let batch = parse_peer_batch(&frame).expect("of our own encoding");
         let message = batch.messages().next().expect("one");
-        incoming(NodeId(2), NodeId(1), message).is_some()
+        from_wire(NodeId(2), NodeId(1), message).is_some()
     }
 
     #[test]

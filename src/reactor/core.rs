@@ -12,13 +12,13 @@ use crate::effects::{CoreMessage, CoreSend};
 use crate::messages::whereabouts::GroupLocation;
 use crate::peers::Peers;
 use crate::pubsub::broker::Broker;
-use crate::pubsub::routes::Nodes;
+use crate::pubsub::routes::ClusterNodes;
 use crate::state::agreement::Divergences;
 use crate::state::clients::Outbox;
 use crate::state::clients::beat::BatchTimer;
 use crate::state::clients::read_copies::ReadCopies;
-use crate::state::clients::suspension::LongCalls;
-use crate::state::directory::Directory;
+use crate::state::clients::suspension::LongCommands;
+use crate::state::directory::GroupDirectory;
 use crate::state::memory::{CoreMemory, MemoryUsage};
 use crate::state::snapshots::Snapshots;
 use crate::state::storage::LogRetention;
@@ -28,7 +28,7 @@ use crate::state::storage::stall::DiskStall;
 /// Roughly how many keys of discarded states one event-loop turn frees: a few tenths of a millisecond of work.
 const KEYS_FREED_PER_TURN: usize = 4_096;
 
-/// How soon to try again to free states that a snapshot still holds.
+/// The delay before retrying to free discarded state machines that a snapshot still references.
 const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 /// The state that all replicas of one core share.
@@ -46,9 +46,9 @@ pub(crate) struct Core {
     pub inbox_bytes: usize,
     /// The memory used by all replicas: the sum of their `counted`.
     pub usage: MemoryUsage,
-    /// Discarded states whose memory is not freed yet.
+    /// Discarded state machines whose memory is not freed yet.
     pub garbage: GarbageQueue,
-    /// When to free the next batch of discarded states in `garbage`.
+    /// When to free the next batch of discarded state machines in `garbage`.
     reclaim_at: Option<Time>,
     /// The last ID assigned to a snapshot, a transfer, a lane request or a replica instance.
     last_unique_id: u64,
@@ -57,7 +57,7 @@ pub(crate) struct Core {
     pub outbox: Outbox,
     pub batcher: BatchTimer,
     pub memory: CoreMemory,
-    pub long_calls: LongCalls,
+    pub long_calls: LongCommands,
     pub read_copies: ReadCopies,
     pub peers: Peers,
     pub persistence: Persistence,
@@ -66,14 +66,14 @@ pub(crate) struct Core {
     pub retention: LogRetention,
     pub snapshots: Snapshots,
     pub broker: Broker,
-    pub directory: Directory,
+    pub directory: GroupDirectory,
     pub divergences: Divergences,
 }
 
 impl Core {
     pub(crate) fn new(config: ReactorConfig, persistence: Persistence) -> Self {
         let map = Rc::new(config.shard_map.clone());
-        let directory = Directory::new(&map);
+        let directory = GroupDirectory::new(&map);
         Self {
             has_joined: false,
             broker: Broker::new(
@@ -93,7 +93,7 @@ impl Core {
             peers: Peers::default(),
             outbox: Outbox::default(),
             batcher: BatchTimer::default(),
-            long_calls: LongCalls::default(),
+            long_calls: LongCommands::default(),
             read_copies: ReadCopies::default(),
             usage: MemoryUsage::default(),
             retention: LogRetention::default(),
@@ -105,13 +105,11 @@ impl Core {
         }
     }
 
-    /// The wall clock of `node`, which may be this one, if it is known.
     pub(crate) fn wall_clock_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
         let own = node == self.config.node;
-        if own { Some(self.config.wall(now)) } else { self.peers.wall_clock_of(node, now) }
+        if own { Some(self.config.clock(now)) } else { self.peers.wall_clock_of(node, now) }
     }
 
-    /// Returns the last known leader of `group`.
     pub(crate) fn known_leader(&self, group: GroupId) -> Option<NodeId> {
         self.directory.find(group).map(|known| known.leader)
     }
@@ -137,7 +135,7 @@ impl Core {
         .min()
     }
 
-    /// Frees the memory of discarded states, up to the limit for one event-loop turn.
+    /// Frees the memory of discarded state machines, up to the limit for one event-loop turn.
     pub(crate) fn reclaim_memory(&mut self, now: Time) {
         self.snapshots.discard_ended(&mut self.garbage);
         if !self.garbage.is_empty() && self.reclaim_at.is_none_or(|at| at <= now) {
@@ -160,10 +158,9 @@ impl Core {
 
     /// Returns the cluster version to which the groups led by this core should be upgraded.
     pub(crate) fn target_version(&self) -> ClusterVersion {
-        self.cluster_version().min(self.peers.versions.knows)
+        self.cluster_version().min(self.peers.versions.newest)
     }
 
-    /// Sends a message to every other core of this node.
     pub(crate) fn broadcast_to_cores(&mut self, message: impl Fn() -> CoreMessage) {
         let others = (0..self.config.smp).map(CoreId).filter(|to| *to != self.config.core);
         self.core_sends.extend(others.map(|to| CoreSend { to, message: message() }));
@@ -192,19 +189,20 @@ impl Core {
         placed.chain(known.flat_map(|known| known.configuration.members()))
     }
 
-    /// The broker, and the nodes that it may send to.
-    pub(crate) fn broker_and_nodes(&mut self) -> (&mut Broker, Nodes<'_>) {
-        (&mut self.broker, Nodes { own: self.config.node, map: &self.map, peers: &self.peers })
+    pub(crate) fn broker_and_nodes(&mut self) -> (&mut Broker, ClusterNodes<'_>) {
+        (
+            &mut self.broker,
+            ClusterNodes { local_node: self.config.node, map: &self.map, peers: &self.peers },
+        )
     }
 
-    /// Returns the total size of the node's states, using the last reported values for other cores.
-    pub(crate) const fn node_bytes(&self) -> u64 {
-        self.usage.state + self.memory.share.other_cores().state
+    /// Returns the total size of the node's state machines, using the last reported values for other cores.
+    pub(crate) const fn node_usage(&self) -> u64 {
+        self.usage.state + self.memory.share.other_cores_usage().state_bytes
     }
 
-    /// Returns the bytes of the snapshots that other cores are receiving.
     pub(crate) const fn other_cores_received_bytes(&self) -> u64 {
-        self.memory.share.other_cores().incoming_snapshots
+        self.memory.share.other_cores_usage().incoming_snapshots
     }
 
     /// Returns the limit on the total bytes of the node's states, received snapshots and copy-on-write images. Images

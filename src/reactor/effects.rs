@@ -47,7 +47,7 @@ pub struct Effects {
     /// Replies to the connections of this core's Redis gateway, one entry per connection.
     pub local_replies: Vec<LocalReplies>,
     /// Connections to close, after their reply if any.
-    pub closes: Vec<Close>,
+    pub closes: Vec<CloseConnection>,
     /// Chunks of snapshots to write.
     pub snapshot_writes: Vec<SnapshotWrite>,
     /// Answers to administrators.
@@ -256,7 +256,7 @@ pub struct LocalReplies {
 
 /// A connection to close because of what its client sent.
 #[derive(Debug)]
-pub struct Close {
+pub struct CloseConnection {
     /// The connection to close.
     pub connection: ConnectionId,
     /// Why the connection is closed, for the log.

@@ -136,7 +136,7 @@ impl CowImageLimiter {
         // A group that has left this node has an empty state, so only its copy-on-write images still hold its keys.
         let machine = |group| replica_indices.get(&group).map(|&i| &replicas[i].machine);
         let state = |group| machine(group).filter(|machine| !machine.is_suspended());
-        core.snapshots.measure(now, &state, &pages, &mut costs);
+        core.snapshots.measure_image_costs(now, &state, &pages, &mut costs);
         backups.measure_images(now, &state, &pages, &mut costs);
         let skipped = costs.iter().map(|cost| cost.group).filter(|&group| state(group).is_none());
         self.skipped_groups.extend(skipped.filter(|&group| machine(group).is_some()));
@@ -147,8 +147,8 @@ impl CowImageLimiter {
     fn pause_groups(&mut self, host: &mut Host, paused: VecSet<GroupId>) {
         let before = std::mem::take(&mut self.paused_groups);
         for group in before.symmetric_difference(&paused) {
-            let Some(i) = host.position(group) else { continue };
-            host.touch(i).memory.gate.is_paused = paused.contains(&group);
+            let Some(i) = host.index_of(group) else { continue };
+            host.touch(i).memory.apply_gate.is_paused = paused.contains(&group);
             host.merges.schedule_merge(group);
         }
         self.paused_groups = paused;
@@ -172,7 +172,7 @@ fn shrink_to_budget(
         return VecSet::new();
     }
     for cost in &mut costs {
-        let ImageUse::Backup(backup) = cost.holder else { continue };
+        let ImageUse::Backup(backup) = cost.used_for else { continue };
         let freed = backups.release(&mut host.core, (cost.group, backup), excess);
         (cost.bytes, excess) = (cost.bytes - freed, excess.saturating_sub(freed));
     }
@@ -191,7 +191,7 @@ fn drop_image(
     host: &mut Host,
     backups: &mut Backups,
     now: Time,
-    &Cost { group, holder, bytes, .. }: &Cost,
+    &Cost { group, used_for: holder, bytes, .. }: &Cost,
 ) {
     tracing::info!(%group, ?holder, bytes, "writes have made a copy of the state too large: it is taken again");
     match holder {

@@ -74,12 +74,12 @@ pub enum Input<'a> {
     /// A snapshot chunk was written. After the last chunk, the file is durable under its final name, and the group's
     /// older snapshots are removed.
     SnapshotWritten {
-        /// The snapshot, as given in `SnapshotWrite`.
+        /// The snapshot, as given in `Disk`.
         snapshot: u64,
     },
     /// A snapshot chunk could not be written because the disk is full. The partial file was removed.
     SnapshotFailed {
-        /// The snapshot, as given in `SnapshotWrite`.
+        /// The snapshot, as given in `Disk`.
         snapshot: u64,
     },
     /// The snapshot files of a group that left are gone (`Effects::snapshot_removals`).
@@ -184,7 +184,7 @@ pub enum Input<'a> {
     },
     /// If this node bootstraps the shard master, the new cluster concentrates its slots in few groups. Must be sent
     /// before the first event-loop turn.
-    GatherSlotsAtBootstrap,
+    ConcentrateSlotsAtBootstrap,
     /// If this node bootstraps the shard master, the new cluster automatically replaces nodes that stay down.
     SuperviseAtFirstStart {
         /// Whether the cluster also rebalances data and load.

@@ -78,12 +78,12 @@ pub use config::{ReactorConfig, RecoverError};
 /// Encoding and decoding of shard maps, and of the shard master's commands and answers.
 pub use convert::map as map_bytes;
 pub use effects::{
-    AdminAnswer, AdminOutcome, Close, CoreMessage, CoreSend, Effects, LocalReplies, LogRead,
-    LogWrite, MapWrite, PeerSend, PrepareSegment, Reply, SnapshotWrite,
+    AdminAnswer, AdminOutcome, CloseConnection, CoreMessage, CoreSend, Effects, LocalReplies,
+    LogRead, LogWrite, MapWrite, PeerSend, PrepareSegment, Reply, SnapshotWrite,
 };
 pub use input::Input;
 pub use messages::admin::{
-    GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
+    GroupAnswer, GroupError, GroupMembers, GroupOperation, GroupRefusal, MemberProgress,
 };
 pub use messages::lanes::{LaneMessage, LaneStatus};
 pub use messages::master::{
@@ -95,14 +95,14 @@ pub use messages::users::UsersUpdate;
 pub use messages::whereabouts::GroupLocation;
 pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
-pub use recovery::lost_quorum::{Offline, Override, Survivor};
+pub use recovery::lost_quorum::{Offline, Survivor, VoterOverride};
 pub use recovery::outline::payload_budget;
-pub use state::catching_up::Replay;
+pub use state::catching_up::ReplayProgress;
 pub use state::clients::locality::Locality;
 pub use state::current_entry::CurrentEntry;
 pub use state::skipping::{CommandId, NotACommandId};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::readiness::needed_replicas;
 pub use status::usage::{CoreUsage, KeyUsage, SlotUsage};
-pub use status::{CoreStatus, DifferenceStatus, GroupStatus, MemoryView, ReplicaView};
+pub use status::{CoreStatus, GroupStatus, HashMismatchStatus, MemoryView, ReplicaView};
 pub use turn::Reactor;

@@ -11,7 +11,7 @@ sunstar_base::planted_bugs! {
     WritesWhenFull,
     /// Entries from leaders use up the log space that is reserved for votes.
     ReserveUsedUp,
-    /// Hashes of states are not compared.
+    /// Replicas do not compare the hashes of their state machines.
     StatesNotCompared,
     /// A quarantined replica serves reads.
     QuarantinedServes,

@@ -21,20 +21,20 @@ use crate::tracking::{Barriers, Tracker};
 /// Call order:
 /// - **Events**: `connected`, `received`, `input_ended`, `unsent`, `written`, `closed` for clients; `core_*` for the
 ///   connections that the gateway asked for; `on_message` for the node's other cores; `tick`; `begin_turn`;
-///   `update_view` when the view of the cluster changed; `keys_changed` after the replies of a reactor turn, and
+///   `update_view` when the view of the cluster changed; `on_keys_changed` after the replies of a reactor turn, and
 ///   `end_turn` after every core has done so.
 /// - **Outputs**, after any of these: `poll` until `None`. Then wait for events, until `deadline` at most.
 #[derive(Debug)]
 pub struct Gateway {
     pub(crate) cx: Context,
-    pub(crate) access: AccessControl,
+    pub(crate) acl: AccessControl,
     pub(crate) scripts: Scripts,
     pub(crate) broadcasts: Broadcasts,
     pub(crate) monitors: Monitors,
     pub(crate) sentinel: Sentinel,
     pub(crate) tracker: Tracker,
-    pub(crate) barriers: Barriers,
-    pub(crate) blocking: PopDelivery,
+    pub(crate) tracking_barriers: Barriers,
+    pub(crate) pops: PopDelivery,
     pub(crate) router: Router,
     pub(crate) pubsub: PubSub,
 }
@@ -43,26 +43,26 @@ impl Gateway {
     /// A gateway without connections.
     pub fn new(settings: Settings, view: View) -> Self {
         let mut cx = Context::new(settings, view);
-        cx.calls.core.set_owner(SessionOwner {
+        cx.calls.client.set_owner(SessionOwner {
             node: cx.view.node,
             core: cx.settings.core.into(),
             started: WallTime(cx.settings.wall_offset.saturating_add(cx.settings.started_at.0)),
         });
-        cx.calls.core.linger_for(PUSH_BACK_TIMEOUT);
+        cx.calls.client.linger_for(PUSH_BACK_TIMEOUT);
         cx.stats
             .parameters
-            .preset(Parameter::KeepaliveSeconds, cx.settings.keepalive_seconds.into());
+            .set_initial(Parameter::KeepaliveSeconds, cx.settings.keepalive_seconds.into());
         Self {
             router: Router::new(&cx),
             cx,
-            access: AccessControl::default(),
+            acl: AccessControl::default(),
             scripts: Scripts::default(),
             broadcasts: Broadcasts::default(),
             monitors: Monitors::default(),
             sentinel: Sentinel::default(),
             tracker: Tracker::default(),
-            barriers: Barriers::default(),
-            blocking: PopDelivery::default(),
+            tracking_barriers: Barriers::default(),
+            pops: PopDelivery::default(),
             pubsub: PubSub::default(),
         }
     }

@@ -67,12 +67,12 @@ mod tests;
 mod tracking;
 mod transport;
 
-pub use access::{Decision, NativeClient, acl_lookup};
+pub use access::{FrameDecision, NativeClient, acl_lookup};
 pub use commands::{checked_setting, unusable_settings};
 pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, Loading, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeStats, NodeView, Settings, View};
 pub use planted::PLANTED_BUGS;
-pub use stats::{CommandTotals, CrossGroupTotals, Totals};
+pub use stats::{CommandTotals, CrossGroupTotals, GatewayTotals};
 pub use transport::{Transport, TransportOutput};

@@ -72,7 +72,6 @@ impl Harness {
         Self::for_core(0, 1, faults)
     }
 
-    /// Creates the harness for one of `smp` cores.
     fn for_core(core: u16, smp: u16, faults: Faults) -> Self {
         let settings = Settings {
             core,
@@ -81,12 +80,12 @@ impl Harness {
             listeners: ["127.0.0.1:5000", "0.0.0.0:6380"]
                 .map(|door| door.parse().expect("valid"))
                 .to_vec(),
-            forward: false,
+            proxies: false,
             timeout: Micros::from_secs(5),
             seed: 1,
             started_at: Time(0),
             wall_offset: 1_000_000,
-            memory: 1 << 30,
+            memory_max: 1 << 30,
             process_id: 42,
             run_id: "0".repeat(40),
             directory: "/data".to_owned(),
@@ -120,7 +119,7 @@ impl Harness {
     fn connect(&mut self, client: u64) -> ConnectionId {
         let connection = ConnectionId(client);
         let address: SocketAddr = "127.0.0.1:5000".parse().expect("an address");
-        self.gateway.connected(connection, (address, address), 0, self.now);
+        self.gateway.on_connect(connection, (address, address), 0, self.now);
         connection
     }
 
@@ -129,13 +128,13 @@ impl Harness {
         let connection = ConnectionId(client);
         let address: SocketAddr = "127.0.0.1:5001".parse().expect("an address");
         self.gateway.add_plain_listener(address);
-        self.gateway.connected(connection, (address, address), 0, self.now);
+        self.gateway.on_connect(connection, (address, address), 0, self.now);
         connection
     }
 
     /// Sends `text` as a client, runs until idle, and returns the replies.
     fn send(&mut self, client: ConnectionId, text: &str) -> String {
-        self.gateway.received(client, text.as_bytes(), self.now);
+        self.gateway.on_input(client, text.as_bytes(), self.now);
         self.run_until_idle();
         self.take_replies(client)
     }
@@ -161,20 +160,22 @@ impl Harness {
     fn drain_outputs(&mut self) {
         while let Some(output) = self.gateway.poll() {
             match output {
-                Output::Native(Action::Connect { connection, address }) => {
+                Output::ClientIo(Action::Connect { connection, address }) => {
                     self.cluster.connect(connection, &address);
-                    self.gateway.core_connected(connection, self.now);
+                    self.gateway.on_native_connect(connection, self.now);
                 }
-                Output::Native(Action::Send { connection }) => {
-                    let bytes = self.gateway.core_unsent_bytes(connection).to_vec();
-                    self.gateway.core_sent(connection, bytes.len());
+                Output::ClientIo(Action::Send { connection }) => {
+                    let bytes = self.gateway.native_unsent_bytes(connection).to_vec();
+                    self.gateway.on_native_sent(connection, bytes.len());
                     if self.is_partitioned {
                         self.held_frames.push((connection, bytes));
                         continue;
                     }
                     self.deliver(connection, &bytes);
                 }
-                Output::Native(Action::Close { connection }) => self.cluster.disconnect(connection),
+                Output::ClientIo(Action::Close { connection }) => {
+                    self.cluster.disconnect(connection)
+                }
                 Output::Send { connection, bytes } => {
                     if let Some(untaken) = self.unread_bytes.get_mut(&connection) {
                         *untaken += bytes.len();
@@ -184,11 +185,13 @@ impl Harness {
                     self.gateway.recycle_buffer(bytes);
                 }
                 Output::SendAndConfirm { .. } => unreachable!("this cluster has no collections"),
-                Output::Pause { connection } => self.paused.push(connection),
-                Output::Resume { connection } => self.paused.retain(|own| *own != connection),
+                Output::PauseReading { connection } => self.paused.push(connection),
+                Output::ResumeReading { connection } => {
+                    self.paused.retain(|own| *own != connection)
+                }
                 Output::Close { connection } | Output::Disconnect { connection, .. } => {
                     self.closed.push(connection);
-                    self.gateway.closed(connection);
+                    self.gateway.on_close(connection);
                 }
                 Output::EditUsers { ticket, request } => {
                     let answer = self.edit_users(&request.1);
@@ -198,7 +201,7 @@ impl Harness {
                 Output::ExportRdb { ticket, .. } => {
                     self.gateway.on_export(ticket, Err("there is no disk".to_owned()), self.now);
                 }
-                Output::Memory { .. }
+                Output::ClientMemory { .. }
                 | Output::PauseKeyRemoval { .. }
                 | Output::ReportChanges { .. }
                 | Output::PurgeMemory => {}
@@ -209,7 +212,7 @@ impl Harness {
 
     fn deliver(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let replies = self.cluster.receive(connection, bytes);
-        self.gateway.core_received(connection, &replies, self.now);
+        self.gateway.on_native_input(connection, &replies, self.now);
     }
 
     fn heal_partition(&mut self) {
@@ -314,7 +317,7 @@ fn a_command_happens_once_although_replies_are_lost() {
     for round in 0..200 {
         for (client, count) in clients.iter().zip(&mut counts) {
             let text = format!("INCR {{a}}{}\r\n", client.0).repeat(1 + round % 3);
-            door.gateway.received(*client, text.as_bytes(), door.now);
+            door.gateway.on_input(*client, text.as_bytes(), door.now);
             *count += 1 + round as u64 % 3;
         }
         door.run_until_idle();
@@ -331,7 +334,7 @@ fn an_unknown_outcome_is_reported_and_the_connection_stays_open() {
     let (mut door, client) = Harness::with_client();
     assert_eq!(door.send(client, "SET k 1\r\n"), "+OK\r\n");
     door.is_partitioned = true;
-    door.gateway.received(client, b"INCR k\r\nGET k\r\n", door.now);
+    door.gateway.on_input(client, b"INCR k\r\nGET k\r\n", door.now);
     for _ in 0..1_000 {
         door.drain_outputs();
         door.now = door.now + Micros::from_millis(10);

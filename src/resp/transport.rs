@@ -11,14 +11,14 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::{Action, Core};
-use sunstar_wire::client::{LOCAL, LocalReply};
+use sunstar_wire::client::{LOCAL_BIT, LocalReply};
 
 use crate::context::Output;
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
 
 /// The local connection that client tracking reads on to await invalidations. No other connection ID is this high.
-const BARRIER_CONNECTION: ConnectionId = ConnectionId(LOCAL | (LOCAL >> 1));
+const BARRIER_CONNECTION: ConnectionId = ConnectionId(LOCAL_BIT | (LOCAL_BIT >> 1));
 
 /// One core's gateway, with the links over which its client core reaches the nodes. `S` names a socket.
 #[derive(Debug)]
@@ -38,10 +38,10 @@ enum Link<S> {
 /// The next action that the transport asks of its driver.
 #[derive(Debug)]
 pub enum TransportOutput<S> {
-    /// Any output of the gateway but [`Output::Native`].
+    /// Any output of the gateway but [`Output::ClientIo`].
     Gateway(Output),
-    /// Pass the frames from [`Transport::lend_frames`] to this core's reactor, as input on this connection.
-    Local(ConnectionId),
+    /// Pass the frames from [`Transport::visit_frames`] to this core's reactor, as input on this connection.
+    ToLocalReactor(ConnectionId),
     /// Tell the reactor that this connection is gone.
     LocalClosed(ConnectionId),
     /// Connect to this `host:port`, then call [`Transport::finish_dial`].
@@ -49,7 +49,7 @@ pub enum TransportOutput<S> {
     /// Send these frames to another node, once the connection is established.
     Forward(S, Vec<u8>),
     /// Close this connection to another node.
-    HangUp(S),
+    CloseRemote(S),
 }
 
 impl<S: Copy> Transport<S> {
@@ -59,15 +59,15 @@ impl<S: Copy> Transport<S> {
         Self { gateway, links: VecMap::new() }
     }
 
-    /// Calls `receive` with each frame of a [`TransportOutput::Local`], in order.
-    pub fn lend_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
+    /// Calls `receive` with each frame of a [`TransportOutput::ToLocalReactor`], in order.
+    pub fn visit_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
         if connection == BARRIER_CONNECTION {
             while let Some(frame) = self.gateway.take_barrier_read() {
                 receive(&frame);
             }
             return;
         }
-        self.gateway.cx.calls.core.lend_frames(to_client_core_id(connection), receive);
+        self.gateway.cx.calls.client.lend_frames(to_client_core_id(connection), receive);
     }
 
     /// Passes replies from this core's reactor to the client core, or to the tracking barriers.
@@ -88,13 +88,13 @@ impl<S: Copy> Transport<S> {
 
     /// Passes bytes from another node to the client core.
     pub fn received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
-        self.gateway.core_received(connection, bytes, now);
+        self.gateway.on_native_input(connection, bytes, now);
     }
 
     /// Handles a link that the reactor or another node has closed, or that could not be established.
     pub fn link_closed(&mut self, connection: ConnectionId, now: Time) {
         self.links.remove(&to_client_core_id(connection));
-        self.gateway.core_closed(to_client_core_id(connection), now);
+        self.gateway.on_native_close(to_client_core_id(connection), now);
     }
 
     /// Whether a [`TransportOutput::Dial`] is still wanted.
@@ -106,7 +106,7 @@ impl<S: Copy> Transport<S> {
     pub fn finish_dial(&mut self, connection: ConnectionId, socket: Option<S>, now: Time) {
         let Some(socket) = socket else { return self.link_closed(connection, now) };
         self.links.insert(connection, Link::Remote(socket));
-        self.gateway.core_connected(connection, now);
+        self.gateway.on_native_connect(connection, now);
     }
 
     /// Returns the driver's next action. `figures` is as for [`Gateway::poll_with_stats`].
@@ -117,15 +117,15 @@ impl<S: Copy> Transport<S> {
     ) -> Option<TransportOutput<S>> {
         loop {
             let Some(output) = self.gateway.poll_with_stats(figures) else {
-                let has_reads = self.gateway.barriers.has_reads();
-                return has_reads.then_some(TransportOutput::Local(BARRIER_CONNECTION));
+                let has_reads = self.gateway.tracking_barriers.has_reads();
+                return has_reads.then_some(TransportOutput::ToLocalReactor(BARRIER_CONNECTION));
             };
             let output = match output {
-                Output::Native(Action::Connect { connection, address }) => {
+                Output::ClientIo(Action::Connect { connection, address }) => {
                     self.connect(connection, address, now)
                 }
-                Output::Native(Action::Send { connection }) => self.send(connection),
-                Output::Native(Action::Close { connection }) => self.close(connection),
+                Output::ClientIo(Action::Send { connection }) => self.send(connection),
+                Output::ClientIo(Action::Close { connection }) => self.close(connection),
                 other => return Some(TransportOutput::Gateway(other)),
             };
             if output.is_some() {
@@ -158,16 +158,16 @@ impl<S: Copy> Transport<S> {
             Link::Dialling => None,
             Link::Remote(socket) => Some(TransportOutput::Forward(
                 socket,
-                self.gateway.cx.calls.core.take_unsent(connection),
+                self.gateway.cx.calls.client.take_unsent(connection),
             )),
-            Link::Local => Some(TransportOutput::Local(to_reactor_id(connection))),
+            Link::Local => Some(TransportOutput::ToLocalReactor(to_reactor_id(connection))),
         }
     }
 
     fn close(&mut self, connection: ConnectionId) -> Option<TransportOutput<S>> {
         match self.links.remove(&connection)? {
             Link::Dialling => None,
-            Link::Remote(socket) => Some(TransportOutput::HangUp(socket)),
+            Link::Remote(socket) => Some(TransportOutput::CloseRemote(socket)),
             Link::Local => Some(TransportOutput::LocalClosed(to_reactor_id(connection))),
         }
     }
@@ -175,15 +175,15 @@ impl<S: Copy> Transport<S> {
     /// Advances the gateway's monotonic time to `now`, and returns the client core and that time.
     fn client_core_at(&mut self, now: Time) -> (&mut Core, Time) {
         self.gateway.cx.now = self.gateway.cx.now.max(now);
-        (&mut self.gateway.cx.calls.core, self.gateway.cx.now)
+        (&mut self.gateway.cx.calls.client, self.gateway.cx.now)
     }
 }
 
 /// The ID under which the reactor knows a local connection of the client core.
 const fn to_reactor_id(connection: ConnectionId) -> ConnectionId {
-    ConnectionId(connection.0 | LOCAL)
+    ConnectionId(connection.0 | LOCAL_BIT)
 }
 
 const fn to_client_core_id(connection: ConnectionId) -> ConnectionId {
-    ConnectionId(connection.0 & !LOCAL)
+    ConnectionId(connection.0 & !LOCAL_BIT)
 }

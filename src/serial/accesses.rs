@@ -36,17 +36,17 @@ pub(crate) enum Effect {
 pub(crate) enum Origin {
     Unwritten,
     /// Only failed transactions wrote the value. Holds one of them.
-    Failed(usize),
+    FailedTxn(usize),
     /// Every writer of the value failed or overwrote it itself. Holds one that overwrote it.
     Overwritten(usize),
     /// The value is the initial absence of a key that no transaction deletes.
     Initial,
     /// Exactly one access wrote the value. For a list element, `ordinal` counts that access's earlier appends.
-    Unique {
+    OneWriter {
         access: usize,
         ordinal: usize,
     },
-    Several,
+    SeveralWriters,
 }
 
 /// The accesses of all transactions that did not fail.
@@ -54,18 +54,18 @@ pub(crate) struct Accesses<'a> {
     pub(crate) history: &'a History,
     /// All accesses, sorted by transaction and then by key.
     pub(crate) all: Vec<Access>,
-    /// The origin of each value, indexed like `History::items`.
+    /// The origin of each value, indexed by value ID.
     pub(crate) origins: Vec<Origin>,
     /// Whether each transaction is known to have committed, by its outcome or by a read of its effect.
     pub(crate) is_committed: Vec<bool>,
     /// The transactions that did not fail, sorted by start time.
-    pub(crate) by_start: Vec<usize>,
+    pub(crate) txns_by_start: Vec<usize>,
     /// The successful transactions, sorted by end time.
-    pub(crate) by_end: Vec<usize>,
-    /// By key: indexes into `all`, in the order of `by_start`.
+    pub(crate) txns_by_end: Vec<usize>,
+    /// For each key, the indexes of its accesses in `all`, sorted by transaction start time.
     pub(crate) by_key: Vec<Vec<usize>>,
     /// For each key, whether no increment is negative, so that the counter never repeats a value.
-    only_grows: Vec<bool>,
+    is_monotonic: Vec<bool>,
     /// Where each transaction's accesses begin in `all`, and where the last ones end.
     transaction_offsets: Vec<usize>,
 }
@@ -83,12 +83,12 @@ impl<'a> Accesses<'a> {
         let mut accesses = Self {
             history,
             all: Vec::new(),
-            origins: vec![Origin::Unwritten; history.items.len()],
+            origins: vec![Origin::Unwritten; history.values.len()],
             is_committed: records.iter().map(|it| it.outcome == Outcome::Ok).collect(),
-            by_start: sorted(|outcome| outcome != Outcome::Failed, &|it| records[it].start),
-            by_end: sorted(|outcome| outcome == Outcome::Ok, &|it| records[it].end),
+            txns_by_start: sorted(|outcome| outcome != Outcome::Failed, &|it| records[it].start),
+            txns_by_end: sorted(|outcome| outcome == Outcome::Ok, &|it| records[it].end),
             by_key: vec![Vec::new(); history.keys.len()],
-            only_grows: vec![true; history.keys.len()],
+            is_monotonic: vec![true; history.keys.len()],
             transaction_offsets: vec![0],
         };
         for key in &history.keys {
@@ -98,20 +98,20 @@ impl<'a> Accesses<'a> {
             accesses.add_transaction(transaction, findings);
             accesses.transaction_offsets.push(accesses.all.len());
         }
-        for &transaction in &accesses.by_start {
-            for index in accesses.indexes(transaction) {
+        for &transaction in &accesses.txns_by_start {
+            for index in accesses.index_range(transaction) {
                 accesses.by_key[accesses.all[index].key].push(index);
             }
         }
         accesses
     }
 
-    pub(crate) fn indexes(&self, transaction: usize) -> std::ops::Range<usize> {
+    pub(crate) fn index_range(&self, transaction: usize) -> std::ops::Range<usize> {
         self.transaction_offsets[transaction]..self.transaction_offsets[transaction + 1]
     }
 
     pub(crate) fn of_transaction(&self, transaction: usize) -> &[Access] {
-        &self.all[self.indexes(transaction)]
+        &self.all[self.index_range(transaction)]
     }
 
     pub(crate) fn of_key(&self, key: usize) -> impl Iterator<Item = &Access> {
@@ -122,8 +122,8 @@ impl<'a> Accesses<'a> {
     pub(crate) fn is_unique_state(&self, key: usize, state: i64) -> bool {
         match self.history.keys[key].kind {
             KeyType::List => true,
-            KeyType::Counter => self.only_grows[key],
-            _ => self.origins[item_of(state)] != Origin::Several,
+            KeyType::Counter => self.is_monotonic[key],
+            _ => self.origins[to_index(state)] != Origin::SeveralWriters,
         }
     }
 
@@ -134,7 +134,7 @@ impl<'a> Accesses<'a> {
                 if let Action::Append(item) | Action::Write(item) = step.action
                     && self.origins[item] == Origin::Unwritten
                 {
-                    self.origins[item] = Origin::Failed(transaction);
+                    self.origins[item] = Origin::FailedTxn(transaction);
                 }
             }
             return;
@@ -145,12 +145,12 @@ impl<'a> Accesses<'a> {
             let key = steps[0].key;
             let mut access = Access { transaction, key, observed: None, effect: None };
             let is_consistent = match history.keys[key].kind {
-                KeyType::List => self.fold_list(&mut access, steps),
-                KeyType::Counter => self.fold_counter(&mut access, steps, findings),
-                _ => self.fold_register(&mut access, steps),
+                KeyType::List => self.summarize_list(&mut access, steps),
+                KeyType::Counter => self.summarize_counter(&mut access, steps, findings),
+                _ => self.summarize_register(&mut access, steps),
             };
             if !is_consistent {
-                findings.add(Kind::Internal, |names| {
+                findings.add(Kind::Inconsistent, |names| {
                     let (name, key) = (names.transaction(transaction), names.key(key));
                     format!("{name} read {key}, and the result does not follow from its own earlier operations.")
                 });
@@ -159,53 +159,55 @@ impl<'a> Accesses<'a> {
         }
     }
 
-    fn fold_list(&mut self, access: &mut Access, steps: &[&Step]) -> bool {
+    fn summarize_list(&mut self, access: &mut Access, steps: &[&Step]) -> bool {
         let (mut appended, mut is_consistent) = (Vec::new(), true);
         for step in steps {
             let list = match &step.action {
                 Action::Append(item) => {
                     let ordinal = appended.len();
-                    self.origins[*item] = Origin::Unique { access: self.all.len(), ordinal };
+                    self.origins[*item] = Origin::OneWriter { access: self.all.len(), ordinal };
                     appended.push(crate::history::to_u32(*item));
                     access.effect = Some(Effect::Append { count: appended.len() });
                     continue;
                 }
-                Action::ReadList(elements) => self.history.list(elements),
+                Action::ReadList(elements) => self.history.list_contents(elements),
                 _ => &[],
             };
             let before = list.strip_suffix(appended.as_slice());
-            is_consistent &= before.is_some_and(|before| access.observe(state_of(before.len())));
+            is_consistent &= before.is_some_and(|before| access.observe(to_state(before.len())));
         }
         is_consistent
     }
 
-    fn fold_register(&mut self, access: &mut Access, steps: &[&Step]) -> bool {
+    fn summarize_register(&mut self, access: &mut Access, steps: &[&Step]) -> bool {
         let (mut written, mut is_consistent) = (None, true);
         for step in steps {
             match (&step.action, written) {
                 (&Action::Write(item), _) => {
                     if let Some(earlier) = written.replace(item)
-                        && matches!(self.origins[earlier], Origin::Unwritten | Origin::Failed(_))
+                        && matches!(self.origins[earlier], Origin::Unwritten | Origin::FailedTxn(_))
                     {
                         self.origins[earlier] = Origin::Overwritten(access.transaction);
                     }
                 }
                 (&Action::Read(item), Some(own)) => is_consistent &= item == own,
-                (&Action::Read(item), None) => is_consistent &= access.observe(state_of(item)),
+                (&Action::Read(item), None) => is_consistent &= access.observe(to_state(item)),
                 (action, _) => unreachable!("{action:?} on a register"),
             }
         }
         if let Some(item) = written {
             access.effect = Some(Effect::Write { item });
             self.origins[item] = match self.origins[item] {
-                Origin::Initial | Origin::Unique { .. } | Origin::Several => Origin::Several,
-                _ => Origin::Unique { access: self.all.len(), ordinal: 0 },
+                Origin::Initial | Origin::OneWriter { .. } | Origin::SeveralWriters => {
+                    Origin::SeveralWriters
+                }
+                _ => Origin::OneWriter { access: self.all.len(), ordinal: 0 },
             };
         }
         is_consistent
     }
 
-    fn fold_counter(
+    fn summarize_counter(
         &mut self,
         access: &mut Access,
         steps: &[&Step],
@@ -224,11 +226,11 @@ impl<'a> Accesses<'a> {
                 }),
                 ref action => unreachable!("{action:?} on a counter"),
             };
-            // A value that saturates is far beyond all increments, and is reported as a wrong count.
+            // Saturation is harmless: no increments can sum to so large a value, so it is reported as a wrong count.
             is_consistent &= seen.is_none_or(|seen| access.observe(seen.saturating_sub(sum)));
         }
         access.effect = (sum != 0).then_some(Effect::Add { by: sum });
-        self.only_grows[access.key] &= sum >= 0;
+        self.is_monotonic[access.key] &= sum >= 0;
         is_consistent
     }
 
@@ -242,14 +244,15 @@ impl<'a> Accesses<'a> {
     ) -> bool {
         let (kind, writer, flaw) = match self.origins[item] {
             Origin::Unwritten => (Kind::UnwrittenValue, None, ""),
-            Origin::Failed(writer) => (Kind::AbortedRead, Some(writer), "failed"),
+            Origin::FailedTxn(writer) => (Kind::AbortedRead, Some(writer), "failed"),
             Origin::Overwritten(writer) => {
                 (Kind::IntermediateRead, Some(writer), "overwrote it before it committed")
             }
             _ => return false,
         };
         findings.add(kind, |names| {
-            let (reader, key, item) = (names.transaction(reader), names.key(key), names.item(item));
+            let (reader, key, item) =
+                (names.transaction(reader), names.key(key), names.format_value(item));
             let read = format!("{reader} read {item} in {key}");
             match writer.map(|writer| names.transaction(writer)) {
                 Some(writer) => format!("{read}. {writer} wrote that, but {flaw}."),
@@ -269,9 +272,8 @@ impl Access {
         *self.observed.get_or_insert(state) == state
     }
 
-    /// Reports that the transaction read a value before writing that value itself.
     pub(crate) fn report_future_read(&self, findings: &mut Findings<'_>) {
-        findings.add(Kind::Internal, |names| {
+        findings.add(Kind::Inconsistent, |names| {
             let (name, key) = (names.transaction(self.transaction), names.key(self.key));
             format!("{name} read a value in {key} before it wrote that value itself.")
         });
@@ -279,11 +281,11 @@ impl Access {
 }
 
 /// Converts a list's length or a register's value ID into a key state.
-pub(crate) fn state_of(index: usize) -> i64 {
+pub(crate) fn to_state(index: usize) -> i64 {
     i64::try_from(index).expect("an index into memory")
 }
 
 /// Converts a key state back into a register's value ID or a list's length.
-pub(crate) fn item_of(state: i64) -> usize {
+pub(crate) fn to_index(state: i64) -> usize {
     usize::try_from(state).expect("only a counter's state is negative")
 }

@@ -44,26 +44,26 @@ pub enum Kind {
     WriteSkew,
     /// A transaction changed a key without seeing the change before its own.
     LostUpdate,
-    /// A read missed a write that real time puts before it.
+    /// A read missed a write that precedes it in real time.
     StaleRead,
     /// A write took effect before its transaction began, or after it ended.
-    RealTime,
+    RealTimeViolation,
     /// An append took effect twice.
     Duplicate,
     /// Only some of a transaction's writes are visible.
     PartlyApplied,
     /// A transaction's results contradict each other.
-    Internal,
+    Inconsistent,
     /// A read shows a value that nobody wrote.
     UnwrittenValue,
-    /// Two reads of a list disagree on its beginning.
+    /// Two reads of a list conflict: neither result is a prefix of the other.
     DivergentList,
     /// A counter has a value that the increments so far cannot give.
     WrongCount,
     /// Counters between which transactions transfer have the wrong sum.
     WrongTotal,
     /// The search tried every order, and none explains all results.
-    NoOrder,
+    NoSerialOrder,
 }
 
 impl Kind {
@@ -78,15 +78,15 @@ impl Kind {
             Self::WriteSkew => ("G2-item", "write skew"),
             Self::LostUpdate => ("lost-update", "a change ignores the one before it"),
             Self::StaleRead => ("stale-read", "a read misses an earlier write"),
-            Self::RealTime => ("real-time", "a write took effect too early or too late"),
+            Self::RealTimeViolation => ("real-time", "a write took effect too early or too late"),
             Self::Duplicate => ("duplicate", "a write was applied twice"),
             Self::PartlyApplied => ("partly-applied", "only part of a transaction is visible"),
-            Self::Internal => ("internal", "a transaction contradicts itself"),
+            Self::Inconsistent => ("internal", "a transaction contradicts itself"),
             Self::UnwrittenValue => ("unwritten-value", "nobody wrote what was read"),
             Self::DivergentList => ("divergent-list", "reads disagree on a list's order"),
             Self::WrongCount => ("wrong-count", "an increment is missing or extra"),
             Self::WrongTotal => ("wrong-total", "transfers changed the total"),
-            Self::NoOrder => ("no-order", "no order explains all results"),
+            Self::NoSerialOrder => ("no-order", "no order explains all results"),
         }
     }
 
@@ -130,7 +130,7 @@ impl<'a> Findings<'a> {
         if self.anomalies.iter().filter(|it| it.kind == kind).count() < EXAMPLES_MAX {
             let mut names = Labels::new(self.history);
             let text = text(&mut names);
-            self.anomalies.push(Anomaly { kind, text, transactions: names.cited() });
+            self.anomalies.push(Anomaly { kind, text, transactions: names.mentioned_txns() });
         }
     }
 }
@@ -160,20 +160,20 @@ impl<'a> Labels<'a> {
         self.history.keys[key].name.to_string()
     }
 
-    pub(crate) fn item(&self, item: usize) -> String {
-        self.history.items[item].value.as_ref().map_or_else(|| "null".into(), ToString::to_string)
+    pub(crate) fn format_value(&self, item: usize) -> String {
+        self.history.values[item].value.as_ref().map_or_else(|| "null".into(), ToString::to_string)
     }
 
-    pub(crate) fn cited(&self) -> Vec<TxnRef> {
-        self.transactions.iter().map(|&index| self.cite(index)).collect()
+    pub(crate) fn mentioned_txns(&self) -> Vec<TxnRef> {
+        self.transactions.iter().map(|&index| self.txn_ref(index)).collect()
     }
 
-    pub(crate) fn cite(&self, index: usize) -> TxnRef {
+    pub(crate) fn txn_ref(&self, index: usize) -> TxnRef {
         let (record, steps) = (&self.history.records[index], self.history.steps_of(index));
         let is_named = |step: &Step| self.keys.contains(&step.key);
         let shows_all = steps.len() <= STEPS_SHOWN_MAX || !steps.iter().any(is_named);
         let shown = steps.iter().filter(|step| shows_all || is_named(step)).take(STEPS_SHOWN_MAX);
-        let mut parts: Vec<String> = shown.map(|step| self.step(step)).collect();
+        let mut parts: Vec<String> = shown.map(|step| self.describe_step(step)).collect();
         if parts.len() < steps.len() {
             parts.push(format!("and {} more", steps.len() - parts.len()));
         }
@@ -185,19 +185,19 @@ impl<'a> Labels<'a> {
         }
     }
 
-    fn step(&self, step: &Step) -> String {
+    fn describe_step(&self, step: &Step) -> String {
         let key = &self.history.keys[step.key].name;
         match &step.action {
-            Action::Append(item) => format!("append {key} {}", self.item(*item)),
-            Action::Write(item) => format!("write {key} {}", self.item(*item)),
+            Action::Append(item) => format!("append {key} {}", self.format_value(*item)),
+            Action::Write(item) => format!("write {key} {}", self.format_value(*item)),
             Action::Increment { by, result: None } => format!("increment {key} {by}"),
             Action::Increment { by, result: Some(sum) } => format!("increment {key} {by} -> {sum}"),
-            Action::Read(item) => format!("read {key} -> {}", self.item(*item)),
+            Action::Read(item) => format!("read {key} -> {}", self.format_value(*item)),
             Action::ReadList(elements) => {
-                let list = self.history.list(elements);
+                let list = self.history.list_contents(elements);
                 let hidden = list.len().saturating_sub(ELEMENTS_SHOWN_MAX);
                 let head = (hidden > 0).then(|| format!("({hidden} more)"));
-                let tail = list[hidden..].iter().map(|&item| self.item(item as usize));
+                let tail = list[hidden..].iter().map(|&item| self.format_value(item as usize));
                 let shown: Vec<String> = head.into_iter().chain(tail).collect();
                 format!("read {key} -> [{}]", shown.join(" "))
             }

@@ -7,8 +7,8 @@ use crate::graph::{Builder, Dependency};
 /// The writers of one key whose order is known, as sorted pairs of the previous state and the transaction.
 pub(crate) type WriterChain = Vec<(i64, usize)>;
 
-/// Returns the writers of `key` whose results show that they changed a state which occurs only once.
-pub(crate) fn from_results(accesses: &Accesses<'_>, key: usize) -> WriterChain {
+/// Returns the writers of `key` that can be ordered, because each observed a prior state that never repeats.
+pub(crate) fn infer_order(accesses: &Accesses<'_>, key: usize) -> WriterChain {
     let writers = accesses.of_key(key).filter(|access| access.effect.is_some());
     let placed = writers.filter_map(|access| Some((access.observed?, access.transaction)));
     let mut chain: WriterChain =
@@ -19,7 +19,7 @@ pub(crate) fn from_results(accesses: &Accesses<'_>, key: usize) -> WriterChain {
 
 /// Reports pairs of transactions that both changed the same state of `key`.
 pub(crate) fn check_lost_updates(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
-    for pair in from_results(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
+    for pair in infer_order(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         findings.add(Kind::LostUpdate, |names| {
             let (one, other) = (names.transaction(pair[0].1), names.transaction(pair[1].1));
             let key = names.key(key);
@@ -30,7 +30,7 @@ pub(crate) fn check_lost_updates(accesses: &Accesses<'_>, key: usize, findings: 
 
 /// Adds edges that order the writers of `chain`, and put each reader of `key` between two of them. The auxiliary node
 /// `beyond` follows them all.
-pub(crate) fn link(
+pub(crate) fn add_edges(
     accesses: &Accesses<'_>,
     key: usize,
     chain: &[(i64, usize)],
@@ -39,17 +39,17 @@ pub(crate) fn link(
 ) {
     let writers = || chain.iter().map(|&(_, writer)| writer);
     for (earlier, later) in writers().zip(writers().skip(1).chain(beyond)) {
-        graph.add(earlier, later, Dependency::WriteWrite, key);
+        graph.add_edge(earlier, later, Dependency::WriteWrite, key);
     }
     for access in accesses.of_key(key) {
         let (reader, Some(found)) = (access.transaction, access.observed) else { continue };
         let seen = chain.partition_point(|&(before, _)| before < found);
         if let Some(&(_, writer)) = chain[..seen].last() {
-            graph.add(writer, reader, Dependency::WriteRead, key);
+            graph.add_edge(writer, reader, Dependency::WriteRead, key);
         }
         let missed = chain.get(seen).map(|&(_, writer)| writer).or(beyond);
         if let Some(missed) = missed.filter(|&missed| missed != reader) {
-            graph.add(reader, missed, Dependency::ReadWrite, key);
+            graph.add_edge(reader, missed, Dependency::ReadWrite, key);
         }
     }
 }

@@ -10,46 +10,46 @@
 
 use crate::schedule::{Obstacle, Role, Schedule};
 
-/// Scratch space that is kept between calls, so that one call costs only what it looks at.
+/// Finds the transactions that the search may try next. Its buffers are reused, so a call need not reset them all.
 #[derive(Default)]
 pub(crate) struct CandidateFinder {
-    /// The number of the current call to `list`. A mark with this value was set in this call.
-    round: u64,
-    /// For each transaction, the last `round` in which it was added to `members`.
-    member_marks: Vec<u64>,
-    /// For each key and role, the last `round` in which its accesses were added to `members`.
+    /// The number of the current candidate search. Marks with a lower number are stale, and need no clearing.
+    search: u64,
+    /// For each transaction, the last `search` in which it was added to `candidates`.
+    candidate_marks: Vec<u64>,
+    /// For each key, the last `search` in which its readers, and its writers, were added to `candidates`.
     key_marks: Vec<[u64; 2]>,
-    members: Vec<usize>,
-    /// The earliest end time among the remaining transactions.
+    candidates: Vec<usize>,
+    /// The earliest end time among the transactions that are not yet in the serial order.
     deadline: u64,
-    /// The keys that blocked a transaction in the last call to `list`.
+    /// The keys that blocked a transaction in the last search for candidates.
     pub(crate) blocking_keys: Vec<usize>,
-    /// The cumulative number of work steps.
-    pub(crate) steps: u64,
+    /// The total work done so far, in the steps that the search budget counts.
+    pub(crate) work_steps: u64,
 }
 
 impl CandidateFinder {
     pub(crate) fn new(schedule: &Schedule<'_>) -> Self {
         let history = schedule.accesses.history;
         Self {
-            member_marks: vec![0; history.records.len()],
+            candidate_marks: vec![0; history.records.len()],
             key_marks: vec![[0; 2]; history.keys.len()],
             ..Self::default()
         }
     }
 
-    /// The transactions to try, the most promising first. Equal schedules give equal lists.
-    pub(crate) fn list(&mut self, schedule: &Schedule<'_>, due: usize) -> Vec<usize> {
+    /// Returns the transactions to try next in the serial order, most promising first. The result is deterministic.
+    pub(crate) fn find_candidates(&mut self, schedule: &Schedule<'_>, due: usize) -> Vec<usize> {
         let accesses = schedule.accesses;
-        self.round += 1;
+        self.search += 1;
         self.deadline = accesses.history.records[due].end;
-        self.members.clear();
+        self.candidates.clear();
         self.blocking_keys.clear();
-        self.add_member(schedule, due);
+        self.add_candidate(schedule, due);
         let (mut possible, mut looked_at) = (Vec::new(), 0);
-        while let Some(&member) = self.members.get(looked_at) {
+        while let Some(&member) = self.candidates.get(looked_at) {
             looked_at += 1;
-            self.steps += accesses.indexes(member).len() as u64;
+            self.work_steps += accesses.index_range(member).len() as u64;
             match schedule.obstacle(member) {
                 Some(Obstacle::Predecessor) => self.add_predecessor(schedule, member),
                 Some(Obstacle::Key(key, role)) => {
@@ -80,48 +80,48 @@ impl CandidateFinder {
         }
         let awaited = schedule.accesses.of_transaction(transaction).iter().filter(|access| {
             let state = schedule.state_after(access);
-            let readers = schedule.remaining(access.key, Role::Reader);
+            let readers = schedule.unordered(access.key, Role::Reader);
             readers.take_while(|it| records[it.transaction].start <= self.deadline).any(|reader| {
-                self.steps += 1;
+                self.work_steps += 1;
                 reader.observed == state
             })
         });
         (usize::MAX - awaited.count(), u64::MAX - records[transaction].start)
     }
 
-    /// Adds one unplaced predecessor of `node` to `members`.
+    /// Adds one unplaced predecessor of `node` to the candidates.
     fn add_predecessor(&mut self, schedule: &Schedule<'_>, mut node: usize) {
         loop {
             let predecessors = schedule.graph.predecessors(node);
             let at = predecessors.iter().position(|&it| !schedule.is_placed[it as usize]);
             let at = at.expect("a node that is held back has a predecessor that is not placed");
-            self.steps += at as u64 + 1;
+            self.work_steps += at as u64 + 1;
             node = predecessors[at] as usize;
             if !schedule.graph.is_junction(node) {
-                self.add_member(schedule, node);
+                self.add_candidate(schedule, node);
                 return;
             }
         }
     }
 
     fn add_key_accessors(&mut self, schedule: &Schedule<'_>, key: usize, role: Role) {
-        if std::mem::replace(&mut self.key_marks[key][role as usize], self.round) != self.round {
-            for access in schedule.remaining(key, role) {
-                if !self.add_member(schedule, access.transaction) {
+        if std::mem::replace(&mut self.key_marks[key][role as usize], self.search) != self.search {
+            for access in schedule.unordered(key, role) {
+                if !self.add_candidate(schedule, access.transaction) {
                     break;
                 }
             }
         }
     }
 
-    /// Adds `transaction` to `members` if it started early enough, and returns whether it did.
-    fn add_member(&mut self, schedule: &Schedule<'_>, transaction: usize) -> bool {
-        self.steps += 1;
+    /// Adds `transaction` to the candidates if it started early enough, and returns whether it did.
+    fn add_candidate(&mut self, schedule: &Schedule<'_>, transaction: usize) -> bool {
+        self.work_steps += 1;
         let is_early = schedule.accesses.history.records[transaction].start <= self.deadline;
         if is_early
-            && std::mem::replace(&mut self.member_marks[transaction], self.round) != self.round
+            && std::mem::replace(&mut self.candidate_marks[transaction], self.search) != self.search
         {
-            self.members.push(transaction);
+            self.candidates.push(transaction);
         }
         is_early
     }

@@ -1,8 +1,8 @@
-//! Counters. A value does not say which increments it holds, but real time bounds it: it holds all that
-//! had ended before the read began, and none that began after the read ended.
+//! Checks counter reads against bounds from real time: a value must include all increments that ended before the read
+//! began, and none that began after the read ended.
 //!
-//! The sum of the counters between which transactions transfer is a counter too. Transfers add 0 to it, so
-//! its bounds are tight however many are running.
+//! The total of a set of counters with transfers between them is checked in the same way. A transfer adds 0 to the
+//! total, so its bounds stay tight however many transfers are running.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use crate::history::{History, KeyType};
 
 /// One transaction's observed value of, and increment to, a counter or a sum of counters.
 #[derive(Clone, Copy)]
-struct Entry {
+struct Update {
     transaction: usize,
-    observed: Option<i128>,
+    observed_value: Option<i128>,
     delta: i128,
 }
 
 /// Reports values of the counter `key` that are out of bounds.
-pub(crate) fn check(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
-    let entries: Vec<Entry> = accesses.of_key(key).map(entry).collect();
-    for (reader, found, bounds) in out_of_bounds(accesses.history, &entries) {
+pub(crate) fn check_bounds(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
+    let entries: Vec<Update> = accesses.of_key(key).map(counter_access).collect();
+    for (reader, found, bounds) in out_of_bounds_reads(accesses.history, &entries) {
         findings.add(Kind::WrongCount, |names| {
             let (reader, key) = (names.transaction(reader), names.key(key));
             format!("{reader} found {key} at {found}, but the increments until then give {bounds}.")
@@ -37,21 +37,26 @@ pub(crate) fn check_totals(accesses: &Accesses<'_>, findings: &mut Findings<'_>)
     for &bank in &banks {
         sizes[bank] += 1;
     }
-    let mut ledgers: BTreeMap<usize, Vec<Entry>> = BTreeMap::new();
-    for &transaction in &accesses.by_start {
+    let mut ledgers: BTreeMap<usize, Vec<Update>> = BTreeMap::new();
+    for &transaction in &accesses.txns_by_start {
         let own = accesses.of_transaction(transaction).iter();
         let mut own: Vec<&Access> = own.filter(|access| sizes[banks[access.key]] > 1).collect();
         own.sort_by_key(|access| banks[access.key]);
         for accounts in own.chunk_by(|one, other| banks[one.key] == banks[other.key]) {
-            let (bank, entries) = (banks[accounts[0].key], accounts.iter().map(|it| entry(it)));
-            let found: Option<i128> = entries.clone().map(|it| it.observed).sum();
+            let (bank, entries) =
+                (banks[accounts[0].key], accounts.iter().map(|it| counter_access(it)));
+            let found: Option<i128> = entries.clone().map(|it| it.observed_value).sum();
             let found = found.filter(|_| accounts.len() == sizes[bank]);
             let delta = entries.map(|it| it.delta).sum();
-            ledgers.entry(bank).or_default().push(Entry { transaction, observed: found, delta });
+            ledgers.entry(bank).or_default().push(Update {
+                transaction,
+                observed_value: found,
+                delta,
+            });
         }
     }
     for (bank, entries) in ledgers {
-        for (reader, found, bounds) in out_of_bounds(accesses.history, &entries) {
+        for (reader, found, bounds) in out_of_bounds_reads(accesses.history, &entries) {
             findings.add(Kind::WrongTotal, |names| {
                 let (reader, size) = (names.transaction(reader), sizes[bank]);
                 let key = &accesses.history.keys[bank].name;
@@ -64,16 +69,16 @@ pub(crate) fn check_totals(accesses: &Accesses<'_>, findings: &mut Findings<'_>)
     }
 }
 
-fn entry(access: &Access) -> Entry {
+fn counter_access(access: &Access) -> Update {
     let by = if let Some(Effect::Add { by }) = access.effect { by } else { 0 };
-    Entry {
+    Update {
         transaction: access.transaction,
-        observed: access.observed.map(i128::from),
+        observed_value: access.observed.map(i128::from),
         delta: by.into(),
     }
 }
 
-/// Maps each key to the first key of its bank: the counters connected by transfers, whose increments sum to 0.
+/// Groups the counters that are connected by transfers (increments that sum to 0). Maps each to its group's first key.
 fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
     fn root(parents: &mut [usize], mut key: usize) -> usize {
         while parents[key] != key {
@@ -84,10 +89,10 @@ fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
     }
     let keys = &accesses.history.keys;
     let mut parents: Vec<usize> = (0..keys.len()).collect();
-    for &transaction in &accesses.by_start {
+    for &transaction in &accesses.txns_by_start {
         let own = accesses.of_transaction(transaction).iter();
         let changed = own.filter(|it| keys[it.key].kind == KeyType::Counter && it.effect.is_some());
-        if changed.clone().map(|it| entry(it).delta).sum::<i128>() == 0 {
+        if changed.clone().map(|it| counter_access(it).delta).sum::<i128>() == 0 {
             for (one, other) in changed.clone().zip(changed.skip(1)) {
                 let (one, other) = (root(&mut parents, one.key), root(&mut parents, other.key));
                 parents[one.max(other)] = one.min(other);
@@ -98,12 +103,12 @@ fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
 }
 
 /// Returns each reader that saw an impossible value, with that value and the possible range.
-fn out_of_bounds(history: &History, entries: &[Entry]) -> Vec<(usize, i128, Bounds)> {
-    let record = |entry: &Entry| &history.records[entry.transaction];
+fn out_of_bounds_reads(history: &History, entries: &[Update]) -> Vec<(usize, i128, Bounds)> {
+    let record = |entry: &Update| &history.records[entry.transaction];
     let begun = PrefixSums::new(entries, |entry| record(entry).start);
     let ended = PrefixSums::new(entries, |entry| record(entry).deadline());
     let impossible = entries.iter().filter_map(|entry| {
-        let found = entry.observed?;
+        let found = entry.observed_value?;
         let may = begun.sum_while(|start| start <= record(entry).end);
         let must = ended.sum_while(|end| end < record(entry).start);
         // Subtract the reader's own increment from `may`, because the reader observed the value before incrementing it.
@@ -128,28 +133,28 @@ impl std::fmt::Display for Bounds {
 
 /// The separate sums of the positive and the negative increments.
 #[derive(Clone, Copy, Default)]
-struct Sum {
+struct Sums {
     positive: i128,
     negative: i128,
 }
 
-/// Times in order, each with the sum of the increments up to it.
-struct PrefixSums(Vec<(u64, Sum)>);
+/// Timestamps in ascending order, each with the sum of the increments up to that time.
+struct PrefixSums(Vec<(u64, Sums)>);
 
 impl PrefixSums {
-    fn new(entries: &[Entry], time: impl Fn(&Entry) -> u64) -> Self {
+    fn new(entries: &[Update], time: impl Fn(&Update) -> u64) -> Self {
         let mut timed: Vec<(u64, i128)> =
             entries.iter().filter(|it| it.delta != 0).map(|it| (time(it), it.delta)).collect();
         timed.sort_unstable();
-        let sums = timed.into_iter().scan(Sum::default(), |sum, (time, by)| {
-            *sum = Sum { positive: sum.positive + by.max(0), negative: sum.negative + by.min(0) };
+        let sums = timed.into_iter().scan(Sums::default(), |sum, (time, by)| {
+            *sum = Sums { positive: sum.positive + by.max(0), negative: sum.negative + by.min(0) };
             Some((time, *sum))
         });
         Self(sums.collect())
     }
 
-    fn sum_while(&self, is_early: impl Fn(u64) -> bool) -> Sum {
+    fn sum_while(&self, is_early: impl Fn(u64) -> bool) -> Sums {
         let count = self.0.partition_point(|&(time, _)| is_early(time));
-        self.0[..count].last().map_or_else(Sum::default, |&(_, sum)| sum)
+        self.0[..count].last().map_or_else(Sums::default, |&(_, sum)| sum)
     }
 }

@@ -1,24 +1,28 @@
-//! Short cycles in the graph.
+//! Finds short cycles in the dependency graph.
 //!
-//! A cycle of fewer kinds of dependency breaks a weaker isolation level, and so says more. The kinds are
-//! therefore admitted one by one, and each strongly connected component is explained once, at the first
-//! kind that closes a cycle in it.
+//! A cycle with fewer kinds of dependency violates a weaker isolation level, and so is more informative. The search
+//! therefore adds one kind at a time, and reports each strongly connected component once, at the first kind that closes
+//! a cycle in it.
 
 use std::collections::VecDeque;
 
 use crate::graph::{Dependency, Edge, Graph};
 
 /// Returns a few cycles, and none only if the graph has none. Each begins at a transaction.
-pub(crate) fn find(graph: &Graph) -> Vec<Vec<Edge>> {
+pub(crate) fn find_cycles(graph: &Graph) -> Vec<Vec<Edge>> {
     use Dependency::{ReadWrite, RealTime, WriteRead, WriteWrite};
     let mut cycles = Vec::new();
-    if components(graph, RealTime).is_empty() {
+    if strong_components(graph, RealTime).is_empty() {
         return cycles;
     }
-    let mut is_explained = vec![false; graph.nodes];
-    let mut walk = CycleSearch { graph, marks: vec![Mark::Outside; graph.nodes], steps: 0 };
+    let mut is_explained = vec![false; graph.node_count];
+    let mut walk = CycleSearch {
+        graph,
+        marks: vec![VisitState::OutsideComponent; graph.node_count],
+        edges_followed: 0,
+    };
     for last in [WriteWrite, WriteRead, ReadWrite, RealTime] {
-        let mut components = components(graph, last);
+        let mut components = strong_components(graph, last);
         components.retain(|nodes| !nodes.iter().any(|&node| is_explained[node]));
         components.sort_unstable();
         for nodes in components.iter().take(COMPONENTS_MAX) {
@@ -28,21 +32,21 @@ pub(crate) fn find(graph: &Graph) -> Vec<Vec<Edge>> {
             is_explained[node] = true;
         }
     }
-    cycles.sort_by_key(|cycle| length(graph, cycle));
+    cycles.sort_by_key(|cycle| cycle_length(graph, cycle));
     cycles
 }
 
-/// The strongly connected components of several nodes, each sorted, by the dependencies up to `last`.
+/// Returns the non-trivial strongly connected components, each sorted, using only dependency kinds up to `last`.
 ///
 /// Source: Tarjan (1972). The stack is explicit because a path can be as long as the history.
-fn components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
-    const NEW: usize = 0;
-    const DONE: usize = usize::MAX;
+fn strong_components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
+    const UNVISITED: usize = 0;
+    const FINISHED: usize = usize::MAX;
     // Tarjan's lowlink: for each node in `open`, the lowest 1-based position in `open` that it is known to reach.
-    let mut lowest = vec![NEW; graph.nodes];
+    let mut lowest = vec![UNVISITED; graph.node_count];
     let (mut open, mut path, mut found) = (Vec::new(), Vec::new(), Vec::new());
-    for root in 0..graph.nodes {
-        let mut entered = (lowest[root] == NEW).then_some(root);
+    for root in 0..graph.node_count {
+        let mut entered = (lowest[root] == UNVISITED).then_some(root);
         loop {
             if let Some(node) = entered.take() {
                 open.push(node);
@@ -52,7 +56,7 @@ fn components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
             let Some((node, position, edges)) = path.last_mut() else { break };
             match edges.split_first().filter(|(edge, _)| edge.dependency <= last) {
                 // Do not consume the edge, because it is examined again after the child returns.
-                Some((edge, _)) if lowest[edge.to()] == NEW => entered = Some(edge.to()),
+                Some((edge, _)) if lowest[edge.to()] == UNVISITED => entered = Some(edge.to()),
                 Some((edge, rest)) => {
                     lowest[*node] = lowest[*node].min(lowest[edge.to()]);
                     *edges = rest;
@@ -61,7 +65,7 @@ fn components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
                     if lowest[*node] == *position {
                         let members = &mut open[*position - 1..];
                         for &member in members.iter() {
-                            lowest[member] = DONE;
+                            lowest[member] = FINISHED;
                         }
                         if members.len() > 1 {
                             members.sort_unstable();
@@ -80,39 +84,40 @@ fn components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
 /// Breadth-first searches within one component at a time.
 struct CycleSearch<'a> {
     graph: &'a Graph,
-    /// The search state of each node. All are `Outside` between two components.
-    marks: Vec<Mark<'a>>,
-    /// Edges followed in this component.
-    steps: usize,
+    /// The search state of each node. All are reset to `OutsideComponent` after each component.
+    marks: Vec<VisitState<'a>>,
+    edges_followed: usize,
 }
 
 #[derive(Clone, Copy)]
-enum Mark<'a> {
-    Outside,
+enum VisitState<'a> {
+    OutsideComponent,
     Unreached,
     ReachedBy(&'a Edge),
 }
 
 impl<'a> CycleSearch<'a> {
-    /// The shortest cycle through any of the first transactions of a component. Trying all could be quadratic.
+    /// Finds a short cycle in a component. Only the first few start nodes are tried, to avoid quadratic time.
     fn short_cycle(&mut self, nodes: &[usize], last: Dependency) -> Vec<Edge> {
         let graph = self.graph;
         for &node in nodes {
-            self.marks[node] = Mark::Unreached;
+            self.marks[node] = VisitState::Unreached;
         }
-        self.steps = 0;
+        self.edges_followed = 0;
         let (mut best, mut best_length) = (None, usize::MAX);
         for &start in nodes.iter().filter(|&&node| !graph.is_junction(node)) {
             if let Some(cycle) = self.cycle_through(start, last, best_length) {
-                best_length = length(graph, &cycle);
+                best_length = cycle_length(graph, &cycle);
                 best = Some(cycle);
             }
-            if best_length == 2 || self.steps > STEPS_MIN + STEPS_PER_NODE * nodes.len() {
+            if best_length == 2
+                || self.edges_followed > BASE_STEP_BUDGET + STEPS_PER_NODE * nodes.len()
+            {
                 break;
             }
         }
         for &node in nodes {
-            self.marks[node] = Mark::Outside;
+            self.marks[node] = VisitState::OutsideComponent;
         }
         best.expect("every node of a component is on a cycle, and junctions alone form none")
     }
@@ -122,16 +127,16 @@ impl<'a> CycleSearch<'a> {
         let graph: &'a Graph = self.graph;
         let (mut queue, mut reached) = (VecDeque::from([(start, 0)]), Vec::new());
         while let Some((node, distance)) = queue.pop_front()
-            && matches!(self.marks[start], Mark::Unreached)
+            && matches!(self.marks[start], VisitState::Unreached)
         {
             let distance = distance + usize::from(!graph.is_junction(node));
             if distance >= limit {
                 break;
             }
             for edge in graph.edges_from(node).iter().take_while(|it| it.dependency <= last) {
-                self.steps += 1;
-                if matches!(self.marks[edge.to()], Mark::Unreached) {
-                    self.marks[edge.to()] = Mark::ReachedBy(edge);
+                self.edges_followed += 1;
+                if matches!(self.marks[edge.to()], VisitState::Unreached) {
+                    self.marks[edge.to()] = VisitState::ReachedBy(edge);
                     reached.push(edge.to());
                     // An auxiliary junction node does not count towards the cycle's length.
                     if graph.is_junction(edge.to()) {
@@ -143,13 +148,14 @@ impl<'a> CycleSearch<'a> {
             }
         }
         let (mut cycle, mut node) = (Vec::new(), start);
-        while let Mark::ReachedBy(edge) = std::mem::replace(&mut self.marks[node], Mark::Unreached)
+        while let VisitState::ReachedBy(edge) =
+            std::mem::replace(&mut self.marks[node], VisitState::Unreached)
         {
             cycle.push(*edge);
             node = edge.from();
         }
         for node in reached {
-            self.marks[node] = Mark::Unreached;
+            self.marks[node] = VisitState::Unreached;
         }
         cycle.reverse();
         (!cycle.is_empty()).then_some(cycle)
@@ -157,7 +163,7 @@ impl<'a> CycleSearch<'a> {
 }
 
 /// The number of transactions on a cycle.
-fn length(graph: &Graph, cycle: &[Edge]) -> usize {
+fn cycle_length(graph: &Graph, cycle: &[Edge]) -> usize {
     cycle.iter().filter(|edge| !graph.is_junction(edge.from())).count()
 }
 
@@ -165,5 +171,5 @@ fn length(graph: &Graph, cycle: &[Edge]) -> usize {
 const COMPONENTS_MAX: usize = 100;
 
 /// The step budget for finding a shorter cycle in one component: a base amount, plus an amount per node.
-const STEPS_MIN: usize = 100_000;
+const BASE_STEP_BUDGET: usize = 100_000;
 const STEPS_PER_NODE: usize = 20;

@@ -4,7 +4,7 @@ use crate::anomaly::{Findings, Kind, Labels};
 use crate::graph::{Dependency, Edge, Evidence, Graph};
 
 /// A dependency between two transactions: one edge, or a path through auxiliary junction nodes.
-struct Link {
+struct TxnDependency {
     from: usize,
     to: usize,
     dependency: Dependency,
@@ -13,15 +13,15 @@ struct Link {
 }
 
 /// Reports `cycle`, which begins at a transaction.
-pub(crate) fn report(graph: &Graph, cycle: &[Edge], findings: &mut Findings<'_>) {
+pub(crate) fn report_cycle(graph: &Graph, cycle: &[Edge], findings: &mut Findings<'_>) {
     let paths = cycle.chunk_by(|_, next| graph.is_junction(next.from()));
     let link = |path: &[Edge]| {
         let (first, last) = (&path[0], &path[path.len() - 1]);
         let (dependency, evidence) = (first.dependency, graph.evidence(last));
-        Link { from: first.from(), to: last.to(), dependency, key: first.key(), evidence }
+        TxnDependency { from: first.from(), to: last.to(), dependency, key: first.key(), evidence }
     };
-    let links: Vec<Link> = paths.map(link).collect();
-    findings.add(classify(&links), |names| {
+    let links: Vec<TxnDependency> = paths.map(link).collect();
+    findings.add(classify_cycle(&links), |names| {
         let shown = &links[..links.len().min(LINKS_SHOWN_MAX)];
         // Label the cycle's transactions first, so that they get the lowest numbers in the report.
         for link in shown {
@@ -35,12 +35,13 @@ pub(crate) fn report(graph: &Graph, cycle: &[Edge], findings: &mut Findings<'_>)
     });
 }
 
-fn classify(links: &[Link]) -> Kind {
+fn classify_cycle(links: &[TxnDependency]) -> Kind {
     let count = |dependency| links.iter().filter(|link| link.dependency == dependency).count();
     let (missed, seen) = (count(Dependency::ReadWrite), count(Dependency::WriteRead));
     let is_timed = count(Dependency::RealTime) > 0;
     if let [one, other] = links {
-        let is_torn = |link: &Link| matches!(link.evidence, Some(Evidence::Snapshot { .. }));
+        let is_torn =
+            |link: &TxnDependency| matches!(link.evidence, Some(Evidence::Snapshot { .. }));
         if is_torn(one) || is_torn(other) || (missed, seen) == (1, 1) && one.key != other.key {
             return Kind::PartlyApplied;
         }
@@ -49,7 +50,7 @@ fn classify(links: &[Link]) -> Kind {
         }
     }
     match missed {
-        0 if is_timed => Kind::RealTime,
+        0 if is_timed => Kind::RealTimeViolation,
         _ if is_timed => Kind::StaleRead,
         0 if seen == 0 => Kind::WriteCycle,
         0 => Kind::CircularFlow,
@@ -58,7 +59,7 @@ fn classify(links: &[Link]) -> Kind {
     }
 }
 
-fn describe_link(link: &Link, names: &mut Labels<'_>) -> String {
+fn describe_link(link: &TxnDependency, names: &mut Labels<'_>) -> String {
     let (from, to) = (names.transaction(link.from), names.transaction(link.to));
     let reason = match link.dependency {
         Dependency::WriteWrite => format!("{to} wrote {} after {from} did", names.key(link.key)),
@@ -68,14 +69,14 @@ fn describe_link(link: &Link, names: &mut Labels<'_>) -> String {
         Dependency::FromJunction => unreachable!("a link begins at a transaction"),
     };
     let evidence = link.evidence.map(|evidence| {
-        format!("\n  {to}'s value is the newer one: {}.", justification(evidence, link, names))
+        format!("\n  {to}'s value is the newer one: {}.", describe_evidence(evidence, link, names))
     });
     format!("{from} precedes {to}, because {reason}.{}", evidence.unwrap_or_default())
 }
 
-fn justification(evidence: Evidence, link: &Link, names: &mut Labels<'_>) -> String {
+fn describe_evidence(evidence: Evidence, link: &TxnDependency, names: &mut Labels<'_>) -> String {
     match evidence {
-        Evidence::Time { ended, began } => {
+        Evidence::Time { earlier: ended, later_txn: began } => {
             let deed = if began == link.to { "wrote" } else { "read" };
             let (ended, began) = (names.transaction(ended), names.transaction(began));
             format!("{began} {deed} it after the end of {ended}, which wrote or read the older one")

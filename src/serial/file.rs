@@ -11,7 +11,7 @@ use crate::transaction::{Operation, Outcome, Transaction, Value};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Header {
-    /// The name of the clock. Only files with the same one can be checked together.
+    /// The name of the clock used for the timestamps. Only files with the same clock can be checked together.
     pub clock: Option<String>,
 }
 
@@ -33,7 +33,7 @@ impl Header {
             None => return Err(InputError::new("the header is missing", REMEDY)),
             Some(version) if version == VERSION => {}
             Some(version) => {
-                let cause = format!("the format has version {}", excerpt(&version));
+                let cause = format!("the format has version {}", json_excerpt(&version));
                 return Err(InputError::new(cause, "this checker reads only version 1"));
             }
         }
@@ -78,10 +78,10 @@ impl Transaction {
             .into_iter()
             .find(|it| outcome == it.name())
             .ok_or_else(|| invalid("`outcome`", &outcome, r#"give "ok", "failed" or "unknown""#))?;
-        let start = time("`start`", &start?)?;
+        let start = parse_time("`start`", &start?)?;
         let end = match end {
             Err(_) | Ok(Json::Null) if outcome != Outcome::Ok => start,
-            end => time("`end`", &end?)?,
+            end => parse_time("`end`", &end?)?,
         };
         let operations = match operations? {
             Json::Array(operations) => operations,
@@ -94,7 +94,7 @@ impl Transaction {
             parse_operation(it, outcome).map_err(located).transpose()
         });
         let operations = operations.collect::<Result<_, _>>()?;
-        Ok(Self { client: value("`client`", &client?)?, start, end, outcome, operations })
+        Ok(Self { client: parse_value("`client`", &client?)?, start, end, outcome, operations })
     }
 
     /// Encodes the transaction as a JSON line, without the line break.
@@ -125,21 +125,24 @@ impl Transaction {
 /// Parses an operation. Returns `None` for a read in a transaction that did not succeed.
 fn parse_operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, InputError> {
     const FORMS: &str = r#"give ["append",KEY,VALUE], ["write",KEY,VALUE], ["read",KEY,RESULT], ["increment",KEY,BY] or ["increment",KEY,BY,RESULT]"#;
-    let malformed = || InputError::new(format!("{} is no operation", excerpt(json)), FORMS);
+    let malformed = || InputError::new(format!("{} is no operation", json_excerpt(json)), FORMS);
     let Some([Json::String(name), key, rest @ ..]) = json.as_array().map(Vec::as_slice) else {
         return Err(malformed());
     };
-    let key = value("the key", key)?;
-    let optional = |what, json: &Json| (!json.is_null()).then(|| value(what, json)).transpose();
+    let key = parse_value("the key", key)?;
+    let optional =
+        |what, json: &Json| (!json.is_null()).then(|| parse_value(what, json)).transpose();
     Ok(Some(match (name.as_str(), rest) {
-        ("append", [element]) => Operation::Append { key, value: value("the value", element)? },
+        ("append", [element]) => {
+            Operation::Append { key, value: parse_value("the value", element)? }
+        }
         ("write", [json]) => Operation::Write { key, value: optional("the value", json)? },
         ("increment", [by] | [by, Json::Null]) => {
-            Operation::Increment { key, by: integer("the increment", by)?, result: None }
+            Operation::Increment { key, by: parse_integer("the increment", by)?, result: None }
         }
         ("increment", [by, result]) => {
-            let result = Some(integer("the result", result)?);
-            Operation::Increment { key, by: integer("the increment", by)?, result }
+            let result = Some(parse_integer("the result", result)?);
+            Operation::Increment { key, by: parse_integer("the increment", by)?, result }
         }
         ("read", [] | [_]) if outcome != Outcome::Ok => return Ok(None),
         ("read", []) => {
@@ -147,7 +150,7 @@ fn parse_operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, I
             return Err(InputError::new("the read has no result", remedy));
         }
         ("read", [Json::Array(elements)]) => {
-            let values = elements.iter().map(|element| value("an element", element));
+            let values = elements.iter().map(|element| parse_value("an element", element));
             Operation::ReadList { key, values: values.collect::<Result<_, _>>()? }
         }
         ("read", [json]) => Operation::Read { key, value: optional("the result", json)? },
@@ -176,20 +179,20 @@ fn deny_unknown(fields: &Map<String, Json>, remedy: &'static str) -> Result<(), 
     fields.keys().next().map_or(Ok(()), |name| Err(unknown(name)))
 }
 
-fn time(what: &str, json: &Json) -> Result<u64, InputError> {
+fn parse_time(what: &str, json: &Json) -> Result<u64, InputError> {
     let remedy =
         "give a whole number that is not negative, such as a monotonic clock's nanoseconds";
     json.as_u64().ok_or_else(|| invalid(what, json, remedy))
 }
 
-fn integer(what: &str, json: &Json) -> Result<i64, InputError> {
-    match value(what, json).map(Value::canonical) {
+fn parse_integer(what: &str, json: &Json) -> Result<i64, InputError> {
+    match parse_value(what, json).map(Value::canonical) {
         Ok(Value::Integer(number)) => Ok(number),
         _ => Err(invalid(what, json, "give a signed 64-bit integer")),
     }
 }
 
-fn value(what: &str, json: &Json) -> Result<Value, InputError> {
+fn parse_value(what: &str, json: &Json) -> Result<Value, InputError> {
     let value = json.as_str().map(Value::from).or_else(|| json.as_i64().map(Value::from));
     value.ok_or_else(|| invalid(what, json, "give a string or a signed 64-bit integer"))
 }
@@ -202,10 +205,10 @@ fn to_json(value: &Value) -> Json {
 }
 
 fn invalid(what: &str, json: &Json, remedy: &'static str) -> InputError {
-    InputError::new(format!("{what} is {}", excerpt(json)), remedy)
+    InputError::new(format!("{what} is {}", json_excerpt(json)), remedy)
 }
 
-fn excerpt(json: &Json) -> String {
+fn json_excerpt(json: &Json) -> String {
     let text = json.to_string();
     match text.char_indices().nth(CHARACTERS_SHOWN_MAX) {
         None => text,

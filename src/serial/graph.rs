@@ -6,7 +6,7 @@
 use crate::accesses::Accesses;
 use crate::history::to_u32;
 
-/// Why an edge exists.
+/// The kind of ordering constraint that an edge between two transactions represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Dependency {
     /// The edge leaves an auxiliary junction node. The edge into that node has the actual dependency.
@@ -21,11 +21,11 @@ pub(crate) enum Dependency {
     RealTime,
 }
 
-/// How it is known that one write to a register came before another, where no transaction saw both.
+/// The evidence for the order of two writes to a register, if no transaction saw both values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Evidence {
-    /// `ended` wrote or read the earlier value, and ended before `began`, which wrote or read the later one.
-    Time { ended: usize, began: usize },
+    /// A transaction that wrote or read the earlier value ended before one that wrote or read the later value began.
+    Time { earlier: usize, later_txn: usize },
     /// `reader` read the later value, and read another key from the earlier value's writer.
     Snapshot { reader: usize },
 }
@@ -55,56 +55,54 @@ impl Edge {
     }
 }
 
-/// A dependency graph under construction.
 pub(crate) struct Builder {
-    transactions: usize,
-    nodes: usize,
+    txn_count: usize,
+    node_count: usize,
     edges: Vec<Edge>,
     evidence: Vec<Evidence>,
 }
 
 impl Builder {
-    pub(crate) const fn new(transactions: usize) -> Self {
-        Self { transactions, nodes: transactions, edges: Vec::new(), evidence: Vec::new() }
+    pub(crate) const fn new(txn_count: usize) -> Self {
+        Self { txn_count, node_count: txn_count, edges: Vec::new(), evidence: Vec::new() }
     }
 
     pub(crate) const fn add_junction(&mut self) -> usize {
-        self.nodes += 1;
-        self.nodes - 1
+        self.node_count += 1;
+        self.node_count - 1
     }
 
-    pub(crate) fn add(&mut self, from: usize, to: usize, dependency: Dependency, key: usize) {
+    pub(crate) fn add_edge(&mut self, from: usize, to: usize, dependency: Dependency, key: usize) {
         assert_ne!(from, to, "{dependency:?} on key {key}");
         let (from, to, key) = (to_u32(from), to_u32(to), to_u32(key));
         self.edges.push(Edge { from, to, key, evidence: u32::MAX, dependency });
     }
 
-    /// Attaches `evidence` to the edge that was added last.
     pub(crate) fn attach_evidence(&mut self, evidence: Evidence) {
         self.edges.last_mut().expect("an edge was added").evidence = to_u32(self.evidence.len());
         self.evidence.push(evidence);
     }
 
-    /// Adds real time as a chain of junctions: a transaction follows the junction before its start, and
-    /// precedes the one after its end. Equal times order nothing, because a clock may be coarse.
+    /// Adds real-time order through a chain of auxiliary nodes: a transaction follows the node before its start, and
+    /// precedes the one after its end. Equal timestamps imply no order, because a clock may be coarse.
     pub(crate) fn add_real_time(&mut self, accesses: &Accesses<'_>) {
         let records = &accesses.history.records;
-        let (mut running, mut moment) = (accesses.by_end.as_slice(), None);
-        for &transaction in &accesses.by_start {
+        let (mut running, mut moment) = (accesses.txns_by_end.as_slice(), None);
+        for &transaction in &accesses.txns_by_start {
             let start = records[transaction].start;
             let count = running.iter().take_while(|&&it| records[it].end < start).count();
             if count > 0 {
                 let next = self.add_junction();
                 if let Some(previous) = moment.replace(next) {
-                    self.add(previous, next, Dependency::FromJunction, 0);
+                    self.add_edge(previous, next, Dependency::FromJunction, 0);
                 }
                 for &ended in &running[..count] {
-                    self.add(ended, next, Dependency::RealTime, 0);
+                    self.add_edge(ended, next, Dependency::RealTime, 0);
                 }
                 running = &running[count..];
             }
             if let Some(moment) = moment {
-                self.add(moment, transaction, Dependency::FromJunction, 0);
+                self.add_edge(moment, transaction, Dependency::FromJunction, 0);
             }
         }
     }
@@ -112,34 +110,33 @@ impl Builder {
     pub(crate) fn finish(mut self) -> Graph {
         // Sort the simpler dependency first, because a report shows the first edge between two transactions.
         self.edges.sort_unstable_by_key(|edge| (edge.from, edge.dependency, edge.to, edge.key));
-        let out_offsets = edge_offsets(self.nodes, self.edges.iter().map(Edge::from));
-        let in_offsets = edge_offsets(self.nodes, self.edges.iter().map(Edge::to));
-        let (mut sources, mut free) = (vec![0; self.edges.len()], in_offsets.clone());
+        let out_offsets = edge_offsets(self.node_count, self.edges.iter().map(Edge::from));
+        let in_offsets = edge_offsets(self.node_count, self.edges.iter().map(Edge::to));
+        let (mut edge_sources, mut free) = (vec![0; self.edges.len()], in_offsets.clone());
         for edge in &self.edges {
-            sources[free[edge.to()] as usize] = edge.from;
+            edge_sources[free[edge.to()] as usize] = edge.from;
             free[edge.to()] += 1;
         }
-        let Self { transactions, nodes, edges, evidence } = self;
-        Graph { transactions, nodes, edges, out_offsets, sources, in_offsets, evidence }
+        let Self { txn_count, node_count, edges, evidence } = self;
+        Graph { txn_count, node_count, edges, out_offsets, edge_sources, in_offsets, evidence }
     }
 }
 
-/// A finished graph.
 pub(crate) struct Graph {
-    transactions: usize,
-    pub(crate) nodes: usize,
+    txn_count: usize,
+    pub(crate) node_count: usize,
     /// All edges, sorted by source. Those of node n begin at `out_offsets[n]`.
     edges: Vec<Edge>,
     out_offsets: Vec<u32>,
     /// The sources of all edges, sorted by target. Those of node n begin at `in_offsets[n]`.
-    sources: Vec<u32>,
+    edge_sources: Vec<u32>,
     in_offsets: Vec<u32>,
     evidence: Vec<Evidence>,
 }
 
 impl Graph {
     pub(crate) const fn is_junction(&self, node: usize) -> bool {
-        node >= self.transactions
+        node >= self.txn_count
     }
 
     pub(crate) fn edges_from(&self, node: usize) -> &[Edge] {
@@ -147,7 +144,7 @@ impl Graph {
     }
 
     pub(crate) fn predecessors(&self, node: usize) -> &[u32] {
-        &self.sources[self.in_offsets[node] as usize..self.in_offsets[node + 1] as usize]
+        &self.edge_sources[self.in_offsets[node] as usize..self.in_offsets[node + 1] as usize]
     }
 
     pub(crate) fn evidence(&self, edge: &Edge) -> Option<Evidence> {

@@ -14,10 +14,10 @@ use crate::transaction::{Operation, Outcome, Transaction, Value};
 pub struct History {
     pub(crate) records: Vec<Record>,
     pub(crate) keys: Vec<Key>,
-    pub(crate) items: Vec<Item>,
+    pub(crate) values: Vec<InternedValue>,
     steps: Vec<Step>,
-    /// The items of all lists that were read, one list after another. They are most of a history.
-    elements: Vec<u32>,
+    /// The concatenated value IDs of all list reads. They take most of a history's memory.
+    list_elements: Vec<u32>,
     key_numbers: Map<Value, usize>,
     item_numbers: Map<(usize, Value), usize>,
     /// The sum of the absolute values of all increments. It is bounded, so that no sum of increments overflows.
@@ -42,7 +42,7 @@ pub struct Summary {
     pub keys: usize,
 }
 
-/// Input that cannot be judged. This says nothing about the database.
+/// The error for a malformed history, which cannot be checked. It does not indicate a bug in the database.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{cause}: {remedy}")]
 #[non_exhaustive]
@@ -96,7 +96,7 @@ pub(crate) enum KeyType {
 }
 
 #[derive(Debug)]
-pub(crate) struct Item {
+pub(crate) struct InternedValue {
     pub(crate) value: Option<Value>,
     /// Whether a transaction that did not fail appends this value.
     is_appended: bool,
@@ -159,13 +159,13 @@ impl History {
         &self.steps[self.records[transaction].steps.clone()]
     }
 
-    pub(crate) fn list(&self, elements: &Range<usize>) -> &[u32] {
-        &self.elements[elements.clone()]
+    pub(crate) fn list_contents(&self, elements: &Range<usize>) -> &[u32] {
+        &self.list_elements[elements.clone()]
     }
 
-    /// The value of a counter that was read as `item`, unless that is no number.
+    /// Returns the interned value `item` as a counter: 0 if absent, and `None` if it is text.
     pub(crate) fn counter_value(&self, item: usize) -> Option<i64> {
-        match self.items[item].value {
+        match self.values[item].value {
             None => Some(0),
             Some(Value::Integer(number)) => Some(number),
             Some(Value::Text(_)) => None,
@@ -195,12 +195,12 @@ impl History {
                 (usage, Action::Read(self.intern_item(key, value)))
             }
             Operation::ReadList { values, .. } => {
-                let first = self.elements.len();
+                let first = self.list_elements.len();
                 for value in values {
                     let item = self.intern_item(key, Some(value));
-                    self.elements.push(to_u32(item));
+                    self.list_elements.push(to_u32(item));
                 }
-                (KeyType::List, Action::ReadList(first..self.elements.len()))
+                (KeyType::List, Action::ReadList(first..self.list_elements.len()))
             }
         };
         self.infer_type(key, usage)?;
@@ -212,9 +212,9 @@ impl History {
             self.keys.push(Key {
                 name: name.clone(),
                 kind: KeyType::Unknown,
-                nil_id: self.items.len(),
+                nil_id: self.values.len(),
             });
-            self.items.push(Item { value: None, is_appended: false });
+            self.values.push(InternedValue { value: None, is_appended: false });
             self.keys.len() - 1
         })
     }
@@ -222,13 +222,13 @@ impl History {
     fn intern_item(&mut self, key: usize, value: Option<Value>) -> usize {
         let Some(value) = value else { return self.keys[key].nil_id };
         *self.item_numbers.entry((key, value.canonical())).or_insert_with_key(|(_, value)| {
-            self.items.push(Item { value: Some(value.clone()), is_appended: false });
-            self.items.len() - 1
+            self.values.push(InternedValue { value: Some(value.clone()), is_appended: false });
+            self.values.len() - 1
         })
     }
 
     fn record_append(&mut self, key: usize, item: usize) -> Result<(), InputError> {
-        let Item { value, is_appended } = &mut self.items[item];
+        let InternedValue { value, is_appended } = &mut self.values[item];
         if std::mem::replace(is_appended, true) {
             let value = value.as_ref().expect("an element is a value");
             return Err(InputError::new(

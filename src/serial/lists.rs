@@ -1,7 +1,7 @@
 //! Lists that only grow. The longest read of a list gives the order of its appends, and every other read
 //! must be a prefix of it.
 
-use crate::accesses::{Accesses, Effect, Origin, item_of, state_of};
+use crate::accesses::{Accesses, Effect, Origin, to_index, to_state};
 use crate::anomaly::{Findings, Kind};
 use crate::chain::{self, WriterChain};
 use crate::graph::{Builder, Dependency};
@@ -19,22 +19,22 @@ struct Read<'a> {
 struct Element {
     writer: usize,
     ordinal: usize,
-    count: usize,
+    append_count: usize,
 }
 
 /// The longest read of each list.
 pub(crate) struct Lists<'a> {
     /// The longest read of each key; empty for keys that are not lists.
-    longest: Vec<Read<'a>>,
+    longest_reads: Vec<Read<'a>>,
 }
 
 impl<'a> Lists<'a> {
-    /// Reports reads that no sequence of whole transactions explains, and records that the writers of all elements that
-    /// were read have committed.
+    /// Reports list reads that no sequence of atomic transactions explains, and marks the writer of every element that
+    /// was read as committed.
     pub(crate) fn check(accesses: &mut Accesses<'a>, findings: &mut Findings<'_>) -> Self {
         let history = accesses.history;
         let mut longest = vec![Read::default(); history.keys.len()];
-        for read in reads(history) {
+        for read in list_reads(history) {
             if read.elements.len() > longest[read.key].elements.len() {
                 longest[read.key] = read;
             }
@@ -43,7 +43,7 @@ impl<'a> Lists<'a> {
         for (key, read) in longest.iter().enumerate() {
             is_sound[key] = check_elements(accesses, read, findings);
         }
-        for read in reads(history) {
+        for read in list_reads(history) {
             let other = &longest[read.key];
             if is_sound[read.key] && !other.elements.starts_with(read.elements) {
                 is_sound[read.key] = false;
@@ -54,21 +54,21 @@ impl<'a> Lists<'a> {
         }
         for (key, read) in longest.iter().enumerate() {
             if is_sound[key] && history.keys[key].kind == KeyType::List {
-                check_ends(accesses, key, read.elements, findings);
+                check_atomic(accesses, key, read.elements, findings);
                 for &item in read.elements {
-                    let writer = element(accesses, item).writer;
+                    let writer = look_up_element(accesses, item).writer;
                     accesses.is_committed[writer] = true;
                 }
             }
         }
-        Self { longest }
+        Self { longest_reads: longest }
     }
 
     /// Adds the dependency edges for the list `key`. They order all accesses except unread appends, whose order is
     /// irrelevant.
     pub(crate) fn add_edges(&self, accesses: &Accesses<'_>, key: usize, graph: &mut Builder) {
-        let elements = self.longest[key].elements;
-        let placed = (0..).zip(elements.iter().map(|&item| element(accesses, item)));
+        let elements = self.longest_reads[key].elements;
+        let placed = (0..).zip(elements.iter().map(|&item| look_up_element(accesses, item)));
         let mut chain: WriterChain =
             placed.filter(|(_, it)| it.ordinal == 0).map(|(at, it)| (at, it.writer)).collect();
         let mut seen: Vec<usize> = chain.iter().map(|&(_, writer)| writer).collect();
@@ -79,36 +79,36 @@ impl<'a> Lists<'a> {
             if !accesses.is_committed[writer] || seen.binary_search(&writer).is_ok() {
                 continue;
             }
-            let end = state_of(elements.len());
+            let end = to_state(elements.len());
             if access.observed == Some(end) {
                 chain.push((end, writer));
             } else {
                 let junction = *beyond.get_or_insert_with(|| graph.add_junction());
-                graph.add(junction, writer, Dependency::FromJunction, key);
+                graph.add_edge(junction, writer, Dependency::FromJunction, key);
             }
         }
-        chain::link(accesses, key, &chain, beyond, graph);
+        chain::add_edges(accesses, key, &chain, beyond, graph);
     }
 }
 
-fn reads(history: &History) -> impl Iterator<Item = Read<'_>> {
+fn list_reads(history: &History) -> impl Iterator<Item = Read<'_>> {
     (0..history.records.len()).flat_map(move |reader| {
         history.steps_of(reader).iter().filter_map(move |step| match &step.action {
             Action::ReadList(range) => {
-                Some(Read { reader, key: step.key, elements: history.list(range) })
+                Some(Read { reader, key: step.key, elements: history.list_contents(range) })
             }
             _ => None,
         })
     })
 }
 
-fn element(accesses: &Accesses<'_>, item: u32) -> Element {
-    let Origin::Unique { access, ordinal } = accesses.origins[item as usize] else {
+fn look_up_element(accesses: &Accesses<'_>, item: u32) -> Element {
+    let Origin::OneWriter { access, ordinal } = accesses.origins[item as usize] else {
         unreachable!("the origin of element {item} was checked");
     };
     let access = &accesses.all[access];
     let Some(Effect::Append { count }) = access.effect else { unreachable!("{access:?}") };
-    Element { writer: access.transaction, ordinal, count }
+    Element { writer: access.transaction, ordinal, append_count: count }
 }
 
 /// Checks that each element was appended, appears once, and is adjacent to its transaction's other appends. Returns
@@ -123,16 +123,16 @@ fn check_elements(accesses: &Accesses<'_>, read: &Read<'_>, findings: &mut Findi
     if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
         findings.add(Kind::Duplicate, |names| {
             let (reader, key) = (names.transaction(reader), names.key(key));
-            let writer = names.transaction(element(accesses, pair[0]).writer);
-            let item = names.item(pair[0] as usize);
+            let writer = names.transaction(look_up_element(accesses, pair[0]).writer);
+            let item = names.format_value(pair[0] as usize);
             format!("{reader} read {item} twice in {key}, but {writer} appended it once.")
         });
         return false;
     }
     let Some(torn) = first_split_append(accesses, elements) else { return true };
     let present =
-        elements.iter().filter(|&&it| element(accesses, it).writer == torn.writer).count();
-    let (kind, flaw) = if present == torn.count {
+        elements.iter().filter(|&&it| look_up_element(accesses, it).writer == torn.writer).count();
+    let (kind, flaw) = if present == torn.append_count {
         (Kind::WriteCycle, "are not side by side in their order")
     } else {
         (Kind::PartlyApplied, "are there only in part")
@@ -151,31 +151,37 @@ fn check_elements(accesses: &Accesses<'_>, read: &Read<'_>, findings: &mut Findi
 fn first_split_append(accesses: &Accesses<'_>, elements: &[u32]) -> Option<Element> {
     let mut unfinished: Option<Element> = None;
     for &item in elements {
-        let next = element(accesses, item);
+        let next = look_up_element(accesses, item);
         match unfinished {
             Some(last) if (next.writer, next.ordinal) != (last.writer, last.ordinal + 1) => {
                 return Some(last);
             }
             None if next.ordinal != 0 => return Some(next),
-            _ => unfinished = (next.ordinal + 1 < next.count).then_some(next),
+            _ => unfinished = (next.ordinal + 1 < next.append_count).then_some(next),
         }
     }
     None
 }
 
 /// Checks that no reader saw only some of another transaction's appends to the list.
-fn check_ends(accesses: &Accesses<'_>, key: usize, elements: &[u32], findings: &mut Findings<'_>) {
+fn check_atomic(
+    accesses: &Accesses<'_>,
+    key: usize,
+    elements: &[u32],
+    findings: &mut Findings<'_>,
+) {
     for access in accesses.of_key(key) {
-        let Some(&item) = access.observed.and_then(|it| elements[..item_of(it)].last()) else {
+        let Some(&item) = access.observed.and_then(|it| elements[..to_index(it)].last()) else {
             continue;
         };
-        let last = element(accesses, item);
+        let last = look_up_element(accesses, item);
         if last.writer == access.transaction {
             access.report_future_read(findings);
-        } else if last.ordinal + 1 < last.count {
+        } else if last.ordinal + 1 < last.append_count {
             findings.add(Kind::IntermediateRead, |names| {
                 let (reader, key) = (names.transaction(access.transaction), names.key(key));
-                let (writer, item) = (names.transaction(last.writer), names.item(item as usize));
+                let (writer, item) =
+                    (names.transaction(last.writer), names.format_value(item as usize));
                 format!(
                     "{reader} read {key} up to {item}, but {writer} appended that and more at once."
                 )
@@ -191,7 +197,7 @@ fn report_divergence(read: &Read<'_>, longer: &Read<'_>, findings: &mut Findings
             format!(
                 "{} read {}",
                 names.transaction(it.reader),
-                names.item(it.elements[same] as usize)
+                names.format_value(it.elements[same] as usize)
             )
         });
         format!("At index {same} of {}, {one} and {other}.", names.key(read.key))

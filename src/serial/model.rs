@@ -14,11 +14,11 @@ pub struct Config {
     /// The kind of transactions that the clients run.
     pub workload: Workload,
     /// The total number of transactions.
-    pub transactions: usize,
+    pub transaction_count: usize,
     /// The number of concurrent clients; at least 1.
-    pub clients: usize,
+    pub client_count: usize,
     /// Keys in use at one time, at least 1. Lists are replaced before they grow long.
-    pub keys: u32,
+    pub key_count: u32,
     /// How many of a thousand transactions have an unknown outcome. Half of those take effect, later.
     pub unknown_per_mille: u32,
     /// How many of a thousand transactions fail.
@@ -31,13 +31,13 @@ pub struct Config {
 
 impl Config {
     /// A correct database with a few clients and keys, which answers every transaction.
-    pub const fn new(workload: Workload, transactions: usize, seed: u64) -> Self {
+    pub const fn new(workload: Workload, transaction_count: usize, seed: u64) -> Self {
         let (unknown_per_mille, failed_per_mille, flaw) = (0, 0, None);
         Self {
             workload,
-            transactions,
-            clients: 4,
-            keys: 4,
+            transaction_count,
+            client_count: 4,
+            key_count: 4,
             unknown_per_mille,
             failed_per_mille,
             flaw,
@@ -56,9 +56,9 @@ pub enum Workload {
     Registers,
     /// Add 1 to counters and read them.
     Counters,
-    /// Transfer between counters, and read all of them.
+    /// Clients transfer amounts between counters, and read all counters at once.
     Transfers,
-    /// Use all three types, with deletions, repeated values and increments without results.
+    /// Clients use lists, registers and counters, with deletions, repeated values and increments without results.
     Mixed,
 }
 
@@ -84,45 +84,44 @@ pub enum Flaw {
     NoRollback,
 }
 
-/// The transactions of one run, in the order of their ends.
+/// Runs the model database, and yields its transactions in order of completion.
 pub fn generate(shape: &Config) -> impl Iterator<Item = Transaction> + use<> {
     let mut model = Model {
-        shape: shape.clone(),
+        config: shape.clone(),
         random: Rng::with_seed(shape.seed),
         now: 0,
         started_count: 0,
         last_value: 0,
         store: Store::new(),
         replica: Store::new(),
-        running: (0..shape.clients).map(|_| None).collect(),
-        delayed: Vec::new(),
+        open_txns: (0..shape.client_count).map(|_| None).collect(),
+        delayed_txns: Vec::new(),
     };
-    std::iter::repeat_with(move || model.tick()).flatten().take(shape.transactions)
+    std::iter::repeat_with(move || model.tick()).flatten().take(shape.transaction_count)
 }
 
 type Store = BTreeMap<Value, StoredValue>;
 
-/// A list, or a register's or a counter's only value.
+/// A key's contents: the elements of a list, or the single value of a register or counter.
 type StoredValue = Vec<Value>;
 
 struct Model {
-    shape: Config,
+    config: Config,
     random: Rng,
     now: u64,
     started_count: usize,
     last_value: i64,
     store: Store,
     replica: Store,
-    /// Each client's running transaction.
-    running: Vec<Option<OpenTxn>>,
+    open_txns: Vec<Option<OpenTxn>>,
     /// Transactions whose clients have given up, and which will still be executed.
-    delayed: Vec<Vec<Operation>>,
+    delayed_txns: Vec<Vec<Operation>>,
 }
 
 struct OpenTxn {
     transaction: Transaction,
-    /// The positions of the operations that are still to be executed, in atomic pieces, the last first.
-    pieces: Vec<Vec<usize>>,
+    /// The indexes of the remaining operations, grouped into atomic batches. The next batch to execute is last.
+    batches: Vec<Vec<usize>>,
     snapshot: Option<Store>,
 }
 
@@ -131,63 +130,64 @@ impl Model {
     fn tick(&mut self) -> Option<Transaction> {
         // Time sometimes stands still, as a coarse clock does.
         self.now += self.random.u64(..3);
-        if !self.delayed.is_empty() && self.random.usize(..4 * self.shape.clients) == 0 {
-            let mut operations = self.delayed.swap_remove(self.random.usize(..self.delayed.len()));
+        if !self.delayed_txns.is_empty() && self.random.usize(..4 * self.config.client_count) == 0 {
+            let mut operations =
+                self.delayed_txns.swap_remove(self.random.usize(..self.delayed_txns.len()));
             execute_all(&mut self.store, &mut operations);
         }
-        if self.shape.flaw == Some(Flaw::StaleReplica) && self.random.u8(..20) == 0 {
+        if self.config.flaw == Some(Flaw::StaleReplica) && self.random.u8(..20) == 0 {
             self.replica = self.store.clone();
         }
-        let client = self.random.usize(..self.running.len());
-        let Some(mut running) = self.running[client].take() else {
-            self.running[client] =
-                (self.started_count < self.shape.transactions).then(|| self.begin(client));
+        let client = self.random.usize(..self.open_txns.len());
+        let Some(mut running) = self.open_txns[client].take() else {
+            self.open_txns[client] =
+                (self.started_count < self.config.transaction_count).then(|| self.begin(client));
             return None;
         };
-        let Some(piece) = running.pieces.pop() else {
+        let Some(piece) = running.batches.pop() else {
             return Some(Transaction { end: self.now, ..running.transaction });
         };
-        self.execute_piece(&mut running, &piece);
-        self.running[client] = Some(running);
+        self.execute_batch(&mut running, &piece);
+        self.open_txns[client] = Some(running);
         None
     }
 
     fn begin(&mut self, client: usize) -> OpenTxn {
         self.started_count += 1;
-        let operations = self.operations();
-        let Config { unknown_per_mille, failed_per_mille, flaw, .. } = self.shape;
+        let operations = self.random_operations();
+        let Config { unknown_per_mille, failed_per_mille, flaw, .. } = self.config;
         let outcome = match self.random.u32(..1_000) {
             draw if draw < unknown_per_mille => Outcome::Unknown,
             draw if draw - unknown_per_mille < failed_per_mille => Outcome::Failed,
             _ => Outcome::Ok,
         };
-        let mut pieces: BTreeMap<(Option<&Value>, usize), Vec<usize>> = BTreeMap::new();
+        let mut batches: BTreeMap<(Option<&Value>, usize), Vec<usize>> = BTreeMap::new();
         for (at, operation) in operations.iter().enumerate() {
             let piece = match flaw {
                 Some(Flaw::SplitByKey) => (Some(operation.key()), 0),
                 Some(Flaw::SplitByOperation) => (None, at),
                 _ => (None, 0),
             };
-            pieces.entry(piece).or_default().push(at);
+            batches.entry(piece).or_default().push(at);
         }
-        let mut pieces: Vec<Vec<usize>> = pieces.into_values().rev().collect();
+        let mut batches: Vec<Vec<usize>> = batches.into_values().rev().collect();
         if outcome == Outcome::Unknown && self.random.bool() {
-            self.delayed.push(operations.clone());
+            self.delayed_txns.push(operations.clone());
         }
         if outcome == Outcome::Unknown
             || outcome == Outcome::Failed && flaw != Some(Flaw::NoRollback)
         {
-            pieces.clear();
+            batches.clear();
         }
         let has_snapshot = matches!(flaw, Some(Flaw::SnapshotIsolation | Flaw::UncheckedSnapshot));
         let client = i64::try_from(client).expect("an index into memory");
         let transaction = Transaction::new(client, self.now..=self.now, outcome, operations);
-        OpenTxn { transaction, pieces, snapshot: has_snapshot.then(|| self.store.clone()) }
+        OpenTxn { transaction, batches, snapshot: has_snapshot.then(|| self.store.clone()) }
     }
 
-    fn execute_piece(&mut self, running: &mut OpenTxn, piece: &[usize]) {
+    fn execute_batch(&mut self, running: &mut OpenTxn, piece: &[usize]) {
         let Transaction { operations, outcome, .. } = &mut running.transaction;
-        let (flaw, strikes) = (self.shape.flaw, self.random.u8(..8) == 0);
+        let (flaw, strikes) = (self.config.flaw, self.random.u8(..8) == 0);
         if let Some(snapshot) = &mut running.snapshot {
             let mut written = operations.iter().filter(|it| !is_read(it)).map(Operation::key);
             let conflicts = written.any(|key| snapshot.get(key) != self.store.get(key));
@@ -205,7 +205,7 @@ impl Model {
             execute_all(&mut self.store, &mut kept);
         } else {
             for &at in piece {
-                execute(&mut self.store, &mut operations[at]);
+                execute_operation(&mut self.store, &mut operations[at]);
             }
             if flaw == Some(Flaw::ExecutesTwice) && strikes {
                 execute_all(&mut self.store, &mut operations.clone());
@@ -213,12 +213,12 @@ impl Model {
         }
     }
 
-    fn operations(&mut self) -> Vec<Operation> {
-        let keys = i64::from(self.shape.keys);
-        if self.shape.workload != Workload::Transfers {
-            return (0..self.random.u8(1..=4)).map(|_| self.operation()).collect();
+    fn random_operations(&mut self) -> Vec<Operation> {
+        let keys = i64::from(self.config.key_count);
+        if self.config.workload != Workload::Transfers {
+            return (0..self.random.u8(1..=4)).map(|_| self.random_operation()).collect();
         }
-        // A transaction that reads all accounts becomes rarer as their number grows.
+        // Read all counters less often the more counters there are.
         if self.random.i64(0..=keys) == 0 {
             return (0..keys).map(|key| Operation::Read { key: key.into(), value: None }).collect();
         }
@@ -228,11 +228,12 @@ impl Model {
         [-amount, amount].map(increment).into()
     }
 
-    fn operation(&mut self) -> Operation {
-        let (keys, is_mixed) = (i64::from(self.shape.keys), self.shape.workload == Workload::Mixed);
+    fn random_operation(&mut self) -> Operation {
+        let (keys, is_mixed) =
+            (i64::from(self.config.key_count), self.config.workload == Workload::Mixed);
         let (slot, reads) = (self.random.i64(0..keys), self.random.bool());
         let workload = match slot % 3 {
-            _ if !is_mixed => self.shape.workload,
+            _ if !is_mixed => self.config.workload,
             0 => Workload::Registers,
             1 => Workload::Counters,
             _ => Workload::Lists,
@@ -268,12 +269,12 @@ fn is_read(operation: &Operation) -> bool {
 
 fn execute_all(store: &mut Store, operations: &mut [Operation]) {
     for operation in operations {
-        execute(store, operation);
+        execute_operation(store, operation);
     }
 }
 
 /// Executes an operation, and fills in its result.
-fn execute(store: &mut Store, operation: &mut Operation) {
+fn execute_operation(store: &mut Store, operation: &mut Operation) {
     let held = store.entry(operation.key().clone()).or_default();
     match operation {
         Operation::Append { value, .. } => held.push(value.clone()),

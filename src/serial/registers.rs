@@ -10,19 +10,21 @@
 //! All of the earlier version then precede the later one's writer. The last two rules can hold for
 //! quadratically many pairs, so only the closest pairs get edges. The search enforces the rest.
 
-use crate::accesses::{Access, Accesses, Origin, item_of};
+use crate::accesses::{Access, Accesses, Origin, to_index};
 use crate::anomaly::Findings;
 use crate::graph::{Builder, Dependency, Evidence};
 use crate::history::{KeyType, to_u32};
 
 /// Reports reads of `key` that have no writer, and records that the only writer of a value that was read has committed.
-pub(crate) fn check(accesses: &mut Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
+pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
     for &index in &accesses.by_key[key] {
         let read = accesses.all[index];
-        let Some(item) = read.observed.map(item_of) else { continue };
+        let Some(item) = read.observed.map(to_index) else { continue };
         match accesses.origins[item] {
-            Origin::Unique { access, .. } if access == index => read.report_future_read(findings),
-            Origin::Unique { access, .. } => {
+            Origin::OneWriter { access, .. } if access == index => {
+                read.report_future_read(findings)
+            }
+            Origin::OneWriter { access, .. } => {
                 accesses.is_committed[accesses.all[access].transaction] = true;
             }
             _ => _ = accesses.report_origin(read.transaction, key, item, findings),
@@ -30,7 +32,7 @@ pub(crate) fn check(accesses: &mut Accesses<'_>, key: usize, findings: &mut Find
     }
 }
 
-/// Adds the dependencies through all registers.
+/// Adds to `graph` the dependencies that follow from reads and writes of all register keys.
 pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut Builder) {
     let keys = accesses.history.keys.iter().enumerate();
     let mut versions =
@@ -39,12 +41,12 @@ pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut Builder) {
         let initial = versions.add_writers(key);
         versions.add_readers(key, initial);
         for written in initial + 1..versions.all.len() {
-            versions.order(initial, written, None);
+            versions.add_edge(initial, written, None);
         }
         versions.order_by_later_writes(initial + 1);
         versions.order_by_later_reads(initial + 1);
     }
-    for &reader in &accesses.by_end {
+    for &reader in &accesses.txns_by_end {
         versions.order_by_snapshot(reader);
     }
 }
@@ -54,11 +56,11 @@ struct Version {
     /// The transaction that wrote this version; `None` for the key's initial absence.
     writer: Option<usize>,
     /// The auxiliary graph node that follows the writer and all readers. It exists once there is a reader.
-    end: Option<usize>,
-    /// The reader that also wrote the key. A second one was reported as a lost update.
+    after_readers_node: Option<usize>,
+    /// The transaction that read this version and overwrote it. Two of them would have been reported as a lost update.
     successor: Option<usize>,
     /// The start time of the transaction that wrote this version.
-    start: u64,
+    writer_start: u64,
     /// The earliest end time among the writer and the readers, with its transaction.
     earliest_end: (u64, usize),
     /// The latest start time among the writer and the readers, with its transaction.
@@ -68,7 +70,7 @@ struct Version {
 struct Versions<'a> {
     accesses: &'a Accesses<'a>,
     graph: &'a mut Builder,
-    /// For each key so far: its initial version, and then the others by `start`.
+    /// The versions of all keys processed so far: each key's initial version, then the rest by writer start time.
     all: Vec<Version>,
     /// For each access that is a committed write, the index of its version in `all`.
     version_of: Vec<u32>,
@@ -81,9 +83,9 @@ impl Versions<'_> {
         let blank = || Version {
             key,
             writer: None,
-            end: None,
+            after_readers_node: None,
             successor: None,
-            start: 0,
+            writer_start: 0,
             earliest_end: (0, 0),
             latest_start: (0, 0),
         };
@@ -95,7 +97,7 @@ impl Versions<'_> {
                 self.version_of[index] = to_u32(self.all.len());
                 self.all.push(Version {
                     writer: Some(transaction),
-                    start: record.start,
+                    writer_start: record.start,
                     earliest_end: (record.deadline(), transaction),
                     latest_start: (record.start, transaction),
                     ..blank()
@@ -109,9 +111,9 @@ impl Versions<'_> {
         let accesses = self.accesses;
         let mut reads: Vec<(&Access, usize)> = Vec::new();
         for access in accesses.of_key(key) {
-            let is_initial = |found| accesses.origins[item_of(found)] == Origin::Initial;
+            let is_initial = |found| accesses.origins[to_index(found)] == Origin::Initial;
             let absence = access.observed.is_some_and(is_initial).then_some(initial);
-            reads.extend(self.read_by(access).or(absence).map(|version| (access, version)));
+            reads.extend(self.version_read_by(access).or(absence).map(|version| (access, version)));
         }
         for &(access, version) in reads.iter().filter(|(access, _)| access.effect.is_some()) {
             self.all[version].successor = Some(access.transaction);
@@ -122,34 +124,34 @@ impl Versions<'_> {
             let record = &accesses.history.records[reader];
             version.earliest_end = version.earliest_end.min((record.end, reader));
             version.latest_start = version.latest_start.max((record.start, reader));
-            let end = *version.end.get_or_insert_with(|| {
+            let end = *version.after_readers_node.get_or_insert_with(|| {
                 let end = graph.add_junction();
                 if let Some(writer) = version.writer {
-                    graph.add(writer, end, Dependency::WriteWrite, key);
+                    graph.add_edge(writer, end, Dependency::WriteWrite, key);
                 }
                 end
             });
-            graph.add(reader, end, Dependency::ReadWrite, key);
+            graph.add_edge(reader, end, Dependency::ReadWrite, key);
             if let Some(writer) = version.writer {
-                graph.add(writer, reader, Dependency::WriteRead, key);
+                graph.add_edge(writer, reader, Dependency::WriteRead, key);
             }
             if let Some(successor) = version.successor.filter(|&it| it != reader) {
-                graph.add(reader, successor, Dependency::ReadWrite, key);
+                graph.add_edge(reader, successor, Dependency::ReadWrite, key);
             }
         }
     }
 
     /// The written version that `access` found, if it read a register's unique value.
-    fn read_by(&self, access: &Access) -> Option<usize> {
+    fn version_read_by(&self, access: &Access) -> Option<usize> {
         let is_register = self.accesses.history.keys[access.key].kind == KeyType::Register;
-        match self.accesses.origins[item_of(access.observed.filter(|_| is_register)?)] {
-            Origin::Unique { access, .. } => Some(self.version_of[access] as usize),
+        match self.accesses.origins[to_index(access.observed.filter(|_| is_register)?)] {
+            Origin::OneWriter { access, .. } => Some(self.version_of[access] as usize),
             _ => None,
         }
     }
 
-    /// Orders each version from index `first` on before one later write. Among the writes that began after the version
-    /// was observed, that is the one observed earliest.
+    /// Adds an edge from each version in `all[first..]` to one later write: the earliest observed of the writes that
+    /// began after the version was observed.
     fn order_by_later_writes(&mut self, first: usize) {
         let mut soonest: Vec<usize> = (first..self.all.len()).collect();
         for at in (1..soonest.len()).rev() {
@@ -159,29 +161,38 @@ impl Versions<'_> {
         }
         for earlier in first..self.all.len() {
             let (time, ended) = self.all[earlier].earliest_end;
-            let next = self.all[first..].partition_point(|it| it.start <= time);
+            let next = self.all[first..].partition_point(|it| it.writer_start <= time);
             // A version without readers needs no edge, because the real-time edges imply it.
-            if let Some(&later) = soonest.get(next).filter(|_| self.all[earlier].end.is_some()) {
-                let began = self.all[later].writer.expect("a written version");
-                self.order(earlier, later, Some(Evidence::Time { ended, began }));
+            if let Some(&later) =
+                soonest.get(next).filter(|_| self.all[earlier].after_readers_node.is_some())
+            {
+                let later_txn = self.all[later].writer.expect("a written version");
+                self.add_edge(earlier, later, Some(Evidence::Time { earlier: ended, later_txn }));
             }
         }
     }
 
-    /// Orders each version from index `first` on after the concurrent writes that ended before its last read began.
+    /// Orders each version in `all[first..]` after the concurrent writes that ended before its last read began.
     fn order_by_later_reads(&mut self, first: usize) {
         let mut by_end: Vec<usize> = (first..self.all.len()).collect();
         by_end.sort_by_key(|&version| self.all[version].earliest_end);
         for later in first..self.all.len() {
-            let Version { start, earliest_end, latest_start: (time, began), .. } = self.all[later];
+            let Version { writer_start, earliest_end, latest_start: (time, later_txn), .. } =
+                self.all[later];
             let ended_before =
                 |time| by_end.partition_point(|&it| self.all[it].earliest_end.0 < time);
-            for &earlier in by_end[ended_before(start)..ended_before(time)].iter().take(COMPARE_MAX)
+            for &earlier in by_end[ended_before(writer_start)..ended_before(time)]
+                .iter()
+                .take(COMPARED_WRITES_MAX)
             {
                 // Skip writes that began after `later` was seen: those show up as a stale read, which has a simpler cycle.
-                if self.all[earlier].start <= earliest_end.0 {
+                if self.all[earlier].writer_start <= earliest_end.0 {
                     let ended = self.all[earlier].earliest_end.1;
-                    self.order(earlier, later, Some(Evidence::Time { ended, began }));
+                    self.add_edge(
+                        earlier,
+                        later,
+                        Some(Evidence::Time { earlier: ended, later_txn }),
+                    );
                 }
             }
         }
@@ -191,19 +202,20 @@ impl Versions<'_> {
     fn order_by_snapshot(&mut self, reader: usize) {
         let accesses = self.accesses;
         let reads = accesses.of_transaction(reader);
-        let versions = reads.iter().filter_map(|access| self.read_by(access));
+        let versions = reads.iter().filter_map(|access| self.version_read_by(access));
         let mut sources: Vec<usize> = versions.filter_map(|it| self.all[it].writer).collect();
         sources.sort_unstable();
         sources.dedup();
-        let writes = sources.into_iter().flat_map(|source| accesses.indexes(source));
-        for index in writes.take(reads.len() * COMPARE_MAX) {
+        let writes = sources.into_iter().flat_map(|source| accesses.index_range(source));
+        for index in writes.take(reads.len() * COMPARED_WRITES_MAX) {
             let write = &accesses.all[index];
             if write.effect.is_some()
                 && let Ok(at) = reads.binary_search_by_key(&write.key, |read| read.key)
-                && let Some(later) = self.read_by(&reads[at])
-                && accesses.history.records[write.transaction].deadline() >= self.all[later].start
+                && let Some(later) = self.version_read_by(&reads[at])
+                && accesses.history.records[write.transaction].deadline()
+                    >= self.all[later].writer_start
             {
-                self.order(
+                self.add_edge(
                     self.version_of[index] as usize,
                     later,
                     Some(Evidence::Snapshot { reader }),
@@ -212,23 +224,22 @@ impl Versions<'_> {
         }
     }
 
-    fn order(&mut self, earlier: usize, later: usize, evidence: Option<Evidence>) {
+    fn add_edge(&mut self, earlier: usize, later: usize, evidence: Option<Evidence>) {
         let (version, writer) = (&self.all[earlier], self.all[later].writer);
         // Skip a writer that read the earlier version: it has its edges already, and another would create a false cycle.
         if earlier == later || version.successor == writer {
             return;
         }
-        let (from, dependency) = match (version.end, version.writer) {
+        let (from, dependency) = match (version.after_readers_node, version.writer) {
             (Some(end), _) => (end, Dependency::FromJunction),
             (None, Some(writer)) => (writer, Dependency::WriteWrite),
             (None, None) => return,
         };
-        self.graph.add(from, writer.expect("a written version"), dependency, version.key);
+        self.graph.add_edge(from, writer.expect("a written version"), dependency, version.key);
         if let Some(evidence) = evidence {
             self.graph.attach_evidence(evidence);
         }
     }
 }
 
-/// The maximum number of writes that are compared with one read.
-const COMPARE_MAX: usize = 32;
+const COMPARED_WRITES_MAX: usize = 32;

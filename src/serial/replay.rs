@@ -23,7 +23,7 @@ pub(crate) fn is_valid_order(history: &History, order: &[usize]) -> bool {
             return false;
         }
         for step in history.steps_of(transaction) {
-            if !execute(history, step.key, &step.action, &mut keys[step.key]) {
+            if !replay_action(history, step.key, &step.action, &mut keys[step.key]) {
                 return false;
             }
         }
@@ -36,7 +36,7 @@ pub(crate) fn is_valid_order(history: &History, order: &[usize]) -> bool {
 }
 
 /// Executes one action, and returns whether its result matches the recorded one.
-fn execute(history: &History, key: usize, action: &Action, held: &mut KeyState) -> bool {
+fn replay_action(history: &History, key: usize, action: &Action, held: &mut KeyState) -> bool {
     let key = &history.keys[key];
     match action {
         Action::Append(item) => held.list.push(to_u32(*item)),
@@ -45,7 +45,7 @@ fn execute(history: &History, key: usize, action: &Action, held: &mut KeyState) 
             held.counter += by;
             return result.is_none_or(|result| result == held.counter);
         }
-        Action::ReadList(elements) => return held.list == history.list(elements),
+        Action::ReadList(elements) => return held.list == history.list_contents(elements),
         Action::Read(item) => {
             return match key.kind {
                 KeyType::List => held.list.is_empty(),

@@ -1,6 +1,6 @@
 //! A partial serial order, which the search extends and truncates at its end.
 
-use crate::accesses::{Access, Accesses, Effect, item_of, state_of};
+use crate::accesses::{Access, Accesses, Effect, to_index, to_state};
 use crate::graph::Graph;
 use crate::history::{KeyType, to_u32};
 
@@ -11,12 +11,12 @@ pub(crate) enum Role {
     Writer,
 }
 
-/// Why a transaction cannot come next.
+/// Why a transaction cannot be appended to the serial order yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Obstacle {
-    /// A predecessor in the graph is not placed.
+    /// A predecessor in the dependency graph is not yet in the serial order.
     Predecessor,
-    /// Another access of this key, in this role, must come first.
+    /// Another reader or writer (as given by the role) of this key must be ordered first.
     Key(usize, Role),
 }
 
@@ -24,69 +24,73 @@ pub(crate) struct Schedule<'a> {
     pub(crate) accesses: &'a Accesses<'a>,
     pub(crate) graph: &'a Graph,
     /// The graph nodes that are in the order so far, including auxiliary junctions.
-    pub(crate) placed: Vec<usize>,
+    pub(crate) placed_nodes: Vec<usize>,
     pub(crate) is_placed: Vec<bool>,
-    /// Each key's state after the transactions in `placed`.
-    pub(crate) states: Vec<i64>,
-    /// A hash of the set `placed` and of the registers' values, which together determine all possible continuations.
+    /// Each key's state after the transactions that are in the serial order so far.
+    pub(crate) key_states: Vec<i64>,
+    /// A hash of the set of ordered nodes and of the registers' values, which determine how the order can be extended.
     pub(crate) fingerprint: u128,
-    /// The cumulative number of work steps.
-    pub(crate) steps: u64,
-    /// For each node, the number of edges from nodes that are not placed yet.
-    blockers: Vec<u32>,
-    /// For each value, the number of its readers that are not placed yet. A list's readers all count under its absent
-    /// value.
+    /// The total work done so far, in the steps that the search budget counts.
+    pub(crate) work_steps: u64,
+    /// For each graph node, the number of edges from nodes that are not yet in the serial order.
+    unplaced_in_edges: Vec<u32>,
+    /// For each value ID, the readers not yet in the serial order. A list's readers are counted under its `nil_id`.
     pending_readers: Vec<u32>,
-    /// The key state before each effect of `placed`, for undoing it.
+    /// The previous key state for each write in the serial order so far, restored when backtracking.
     undo_log: Vec<i64>,
     /// Circular lists of the unplaced accesses by start time, one per key and role. Each entry holds its previous and
     /// next member, and keeps both when it is unlinked, so that it can be relinked in constant time.
-    unplaced: Vec<[u32; 2]>,
+    unplaced_lists: Vec<[u32; 2]>,
 }
 
 impl<'a> Schedule<'a> {
-    /// Creates a schedule, and places all nodes that need no choice.
+    /// Creates a partial serial order with all graph nodes that can be ordered without searching.
     pub(crate) fn new(accesses: &'a Accesses<'a>, graph: &'a Graph) -> Self {
         let keys = &accesses.history.keys;
         let initial = keys.iter().map(|key| match key.kind {
             KeyType::List | KeyType::Counter => 0,
-            _ => state_of(key.nil_id),
+            _ => to_state(key.nil_id),
         });
         let members = 2 * (accesses.all.len() + keys.len());
         let mut schedule = Self {
             accesses,
             graph,
-            placed: Vec::new(),
-            is_placed: vec![false; graph.nodes],
-            states: initial.collect(),
+            placed_nodes: Vec::new(),
+            is_placed: vec![false; graph.node_count],
+            key_states: initial.collect(),
             fingerprint: 0,
-            steps: 0,
-            blockers: (0..graph.nodes).map(|node| to_u32(graph.predecessors(node).len())).collect(),
-            pending_readers: vec![0; accesses.history.items.len()],
+            work_steps: 0,
+            unplaced_in_edges: (0..graph.node_count)
+                .map(|node| to_u32(graph.predecessors(node).len()))
+                .collect(),
+            pending_readers: vec![0; accesses.history.values.len()],
             undo_log: Vec::new(),
-            unplaced: (0..members).map(|member| [to_u32(member); 2]).collect(),
+            unplaced_lists: (0..members).map(|member| [to_u32(member); 2]).collect(),
         };
-        for &transaction in accesses.by_start.iter().filter(|&&it| may_be_needed(accesses, it)) {
-            for index in accesses.indexes(transaction) {
-                for role in roles(&accesses.all[index]) {
-                    let head = schedule.ring_head(accesses.all[index].key, role);
-                    schedule.unplaced[ring_index(index, role)] =
-                        [schedule.unplaced[head][0], to_u32(head)];
+        for &transaction in
+            accesses.txns_by_start.iter().filter(|&&it| order_may_need(accesses, it))
+        {
+            for index in accesses.index_range(transaction) {
+                for role in access_roles(&accesses.all[index]) {
+                    let head = schedule.list_head_index(accesses.all[index].key, role);
+                    schedule.unplaced_lists[list_entry_index(index, role)] =
+                        [schedule.unplaced_lists[head][0], to_u32(head)];
                 }
-                schedule.relink(index);
+                schedule.relink_access(index);
             }
         }
-        let ready = (0..graph.nodes).filter(|&node| schedule.blockers[node] == 0).collect();
+        let ready =
+            (0..graph.node_count).filter(|&node| schedule.unplaced_in_edges[node] == 0).collect();
         schedule.place_safe_nodes(ready);
         schedule
     }
 
     pub(crate) fn obstacle(&self, transaction: usize) -> Option<Obstacle> {
-        if self.blockers[transaction] > 0 {
+        if self.unplaced_in_edges[transaction] > 0 {
             return Some(Obstacle::Predecessor);
         }
         self.accesses.of_transaction(transaction).iter().find_map(|access| {
-            let (key, state) = (access.key, self.states[access.key]);
+            let (key, state) = (access.key, self.key_states[access.key]);
             if access.observed.is_some_and(|found| found != state) {
                 return Some(Obstacle::Key(key, Role::Writer));
             }
@@ -94,7 +98,7 @@ impl<'a> Schedule<'a> {
                 Effect::Write { .. } => {
                     let own = u32::from(access.observed.is_some());
                     self.accesses.is_unique_state(key, state)
-                        && self.pending_readers[item_of(state)] > own
+                        && self.pending_readers[to_index(state)] > own
                 }
                 // No read contains this uncommitted append, so all readers of the list must be placed before it.
                 Effect::Append { .. } if !self.accesses.is_committed[transaction] => {
@@ -106,7 +110,7 @@ impl<'a> Schedule<'a> {
         })
     }
 
-    /// Returns the roles of other accesses that may conflict with placing the unblocked `access` before them.
+    /// Returns which other accesses of the key (readers, writers) may conflict with ordering `access` before them.
     pub(crate) fn conflicting_roles(&self, access: &Access) -> &'static [Role] {
         // No conflict is possible for a state that never repeats: the graph puts its other readers first, and no writer
         // can precede.
@@ -120,38 +124,39 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// Whether placing this unblocked transaction next cannot rule out a valid order.
+    /// Whether this unblocked transaction can be appended to the order without ruling out any solution.
     pub(crate) fn is_safe_to_place(&self, transaction: usize) -> bool {
         let mut own = self.accesses.of_transaction(transaction).iter();
         self.accesses.is_committed[transaction]
             && own.all(|access| self.conflicting_roles(access).is_empty())
     }
 
-    /// The accesses of `key` in `role` that are not placed, by start.
-    pub(crate) fn remaining(&self, key: usize, role: Role) -> impl Iterator<Item = &Access> {
-        let head = self.ring_head(key, role);
-        let next = move |&at: &usize| Some(self.unplaced[at][1] as usize).filter(|&it| it != head);
+    /// Returns the readers or writers of `key` that are not yet in the serial order, by start time.
+    pub(crate) fn unordered(&self, key: usize, role: Role) -> impl Iterator<Item = &Access> {
+        let head = self.list_head_index(key, role);
+        let next =
+            move |&at: &usize| Some(self.unplaced_lists[at][1] as usize).filter(|&it| it != head);
         std::iter::successors(next(&head), next).map(|member| &self.accesses.all[member / 2])
     }
 
-    /// Appends an unblocked transaction, and then all nodes that need no choice.
-    pub(crate) fn place(&mut self, transaction: usize) {
+    /// Appends an unblocked transaction, and then all graph nodes that can be ordered without searching.
+    pub(crate) fn place_transaction(&mut self, transaction: usize) {
         let mut ready = Vec::new();
-        self.push(transaction, &mut ready);
+        self.push_node(transaction, &mut ready);
         self.place_safe_nodes(ready);
     }
 
     /// Removes all but the first `length` nodes, and undoes their effects.
     pub(crate) fn truncate(&mut self, length: usize) {
-        while self.placed.len() > length {
-            let node = self.placed.pop().expect("longer than something");
+        while self.placed_nodes.len() > length {
+            let node = self.placed_nodes.pop().expect("longer than something");
             self.is_placed[node] = false;
             self.fingerprint ^= hash128(2 * node);
             for edge in self.graph.edges_from(node) {
-                self.blockers[edge.to()] += 1;
+                self.unplaced_in_edges[edge.to()] += 1;
             }
-            for index in self.indexes(node).rev() {
-                self.relink(index);
+            for index in self.access_range(node).rev() {
+                self.relink_access(index);
                 if self.accesses.all[index].effect.is_some() {
                     let state = self.undo_log.pop().expect("one for each effect");
                     self.set_state(&self.accesses.all[index], state);
@@ -165,106 +170,106 @@ impl<'a> Schedule<'a> {
             if self.graph.is_junction(node)
                 || self.is_safe_to_place(node) && self.obstacle(node).is_none()
             {
-                self.push(node, &mut ready);
+                self.push_node(node, &mut ready);
             }
         }
     }
 
-    fn push(&mut self, node: usize, ready: &mut Vec<usize>) {
-        self.placed.push(node);
+    fn push_node(&mut self, node: usize, ready: &mut Vec<usize>) {
+        self.placed_nodes.push(node);
         self.is_placed[node] = true;
         self.fingerprint ^= hash128(2 * node);
         for edge in self.graph.edges_from(node) {
-            self.steps += 1;
-            self.blockers[edge.to()] -= 1;
-            if self.blockers[edge.to()] == 0 {
+            self.work_steps += 1;
+            self.unplaced_in_edges[edge.to()] -= 1;
+            if self.unplaced_in_edges[edge.to()] == 0 {
                 ready.push(edge.to());
             }
         }
-        for index in self.indexes(node) {
-            self.steps += 1;
-            self.unlink(index);
+        for index in self.access_range(node) {
+            self.work_steps += 1;
+            self.unlink_access(index);
             let access = &self.accesses.all[index];
             if let Some(state) = self.state_after(access) {
-                self.undo_log.push(self.states[access.key]);
+                self.undo_log.push(self.key_states[access.key]);
                 self.set_state(access, state);
             }
         }
     }
 
-    /// The state that `access` would leave if it came next, unless it only reads.
+    /// Returns the key's state if `access` were executed next, or `None` if `access` only reads.
     pub(crate) fn state_after(&self, access: &Access) -> Option<i64> {
         Some(match access.effect? {
-            Effect::Append { count } => self.states[access.key] + state_of(count),
-            Effect::Write { item } => state_of(item),
-            Effect::Add { by } => self.states[access.key] + by,
+            Effect::Append { count } => self.key_states[access.key] + to_state(count),
+            Effect::Write { item } => to_state(item),
+            Effect::Add { by } => self.key_states[access.key] + by,
         })
     }
 
     fn set_state(&mut self, access: &Access, state: i64) {
-        let old = std::mem::replace(&mut self.states[access.key], state);
+        let old = std::mem::replace(&mut self.key_states[access.key], state);
         if matches!(access.effect, Some(Effect::Write { .. })) {
-            self.fingerprint ^= hash128(2 * item_of(old) + 1) ^ hash128(2 * item_of(state) + 1);
+            self.fingerprint ^= hash128(2 * to_index(old) + 1) ^ hash128(2 * to_index(state) + 1);
         }
     }
 
-    fn relink(&mut self, index: usize) {
-        for role in roles(&self.accesses.all[index]) {
-            let [previous, next] = self.unplaced[ring_index(index, role)];
-            self.unplaced[previous as usize][1] = to_u32(ring_index(index, role));
-            self.unplaced[next as usize][0] = to_u32(ring_index(index, role));
+    fn relink_access(&mut self, index: usize) {
+        for role in access_roles(&self.accesses.all[index]) {
+            let [previous, next] = self.unplaced_lists[list_entry_index(index, role)];
+            self.unplaced_lists[previous as usize][1] = to_u32(list_entry_index(index, role));
+            self.unplaced_lists[next as usize][0] = to_u32(list_entry_index(index, role));
         }
-        if let Some(item) = self.item_read(index) {
+        if let Some(item) = self.observed_value_id(index) {
             self.pending_readers[item] += 1;
         }
     }
 
-    fn unlink(&mut self, index: usize) {
-        for role in roles(&self.accesses.all[index]) {
-            let [previous, next] = self.unplaced[ring_index(index, role)];
-            self.unplaced[previous as usize][1] = next;
-            self.unplaced[next as usize][0] = previous;
+    fn unlink_access(&mut self, index: usize) {
+        for role in access_roles(&self.accesses.all[index]) {
+            let [previous, next] = self.unplaced_lists[list_entry_index(index, role)];
+            self.unplaced_lists[previous as usize][1] = next;
+            self.unplaced_lists[next as usize][0] = previous;
         }
-        if let Some(item) = self.item_read(index) {
+        if let Some(item) = self.observed_value_id(index) {
             self.pending_readers[item] -= 1;
         }
     }
 
-    fn item_read(&self, index: usize) -> Option<usize> {
+    fn observed_value_id(&self, index: usize) -> Option<usize> {
         let access = &self.accesses.all[index];
         let key = &self.accesses.history.keys[access.key];
         access.observed.map(|found| match key.kind {
             KeyType::List | KeyType::Counter => key.nil_id,
-            _ => item_of(found),
+            _ => to_index(found),
         })
     }
 
-    fn indexes(&self, node: usize) -> std::ops::Range<usize> {
-        if self.graph.is_junction(node) { 0..0 } else { self.accesses.indexes(node) }
+    fn access_range(&self, node: usize) -> std::ops::Range<usize> {
+        if self.graph.is_junction(node) { 0..0 } else { self.accesses.index_range(node) }
     }
 
-    fn ring_head(&self, key: usize, role: Role) -> usize {
-        ring_index(self.accesses.all.len() + key, role)
+    fn list_head_index(&self, key: usize, role: Role) -> usize {
+        list_entry_index(self.accesses.all.len() + key, role)
     }
 }
 
-/// Whether an order may need `transaction`. One of unknown outcome is needed only to explain a read, and a
-/// read of a unique value would have shown that it committed.
-fn may_be_needed(accesses: &Accesses<'_>, transaction: usize) -> bool {
+/// Whether a valid order may have to include `transaction`. With an unknown outcome it is needed only to explain a read
+/// of a non-unique value, because a read of a unique value would have marked it as committed.
+fn order_may_need(accesses: &Accesses<'_>, transaction: usize) -> bool {
     let is_anonymous = |access: &Access| match access.effect {
         Some(Effect::Add { .. }) => true,
-        Some(Effect::Write { item }) => !accesses.is_unique_state(access.key, state_of(item)),
+        Some(Effect::Write { item }) => !accesses.is_unique_state(access.key, to_state(item)),
         _ => false,
     };
     accesses.is_committed[transaction]
         || accesses.of_transaction(transaction).iter().any(is_anonymous)
 }
 
-fn roles(access: &Access) -> impl Iterator<Item = Role> + use<> {
+fn access_roles(access: &Access) -> impl Iterator<Item = Role> + use<> {
     access.observed.map(|_| Role::Reader).into_iter().chain(access.effect.map(|_| Role::Writer))
 }
 
-const fn ring_index(index: usize, role: Role) -> usize {
+const fn list_entry_index(index: usize, role: Role) -> usize {
     2 * index + role as usize
 }
 

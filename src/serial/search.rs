@@ -14,7 +14,7 @@ use crate::schedule::Schedule;
 
 pub(crate) enum SearchResult {
     /// A valid order of all successful transactions, and of those with unknown outcome that it needs.
-    Order(Vec<usize>),
+    OrderFound(Vec<usize>),
     /// No valid order exists. Holds the transaction that the search could not get past.
     Exhausted(usize),
     /// The step limit was reached. Holds the transaction that the search could not get past.
@@ -25,7 +25,7 @@ pub(crate) enum SearchResult {
 pub(crate) fn search(accesses: &Accesses<'_>, graph: &Graph, effort: u32) -> SearchResult {
     let first = match SearchPass::new(accesses, graph, Backtracking::Backjump).run(effort) {
         SearchResult::Exhausted(furthest) | SearchResult::Stopped(furthest) => furthest,
-        order @ SearchResult::Order(_) => return order,
+        order @ SearchResult::OrderFound(_) => return order,
     };
     let later =
         |second| std::cmp::max_by_key(first, second, |&it| accesses.history.records[it].end);
@@ -45,25 +45,24 @@ enum Backtracking {
 struct SearchPass<'a> {
     backtracking: Backtracking,
     schedule: Schedule<'a>,
-    choices: CandidateFinder,
+    candidate_finder: CandidateFinder,
     /// The choices that led to `schedule`.
     decisions: Vec<Decision>,
-    /// The fingerprints of the schedules that were given up.
+    /// The fingerprints of the partial orders from which the search has backtracked.
     dead_ends: Set<u128>,
-    /// The search's best progress: the highest position in `by_end` that the first unplaced transaction has had.
+    /// The search's best progress: the longest prefix of `txns_by_end` that it has managed to order.
     best_progress: usize,
-    /// For each key, the value of `furthest` when it last blocked the search. Keys with the current value guide backjumps.
+    /// For each key, `best_progress` when the key last blocked the search. Backjumps target keys with the current value.
     stuck_at: Vec<Option<usize>>,
 }
 
 /// A choice of the search that can be undone.
 struct Decision {
-    /// The length of the schedule before the choice.
     schedule_len: usize,
-    /// The position in `by_end` of the first unplaced transaction.
+    /// The position in `txns_by_end` of the first transaction that is not yet in the order.
     first_unplaced: usize,
-    /// The position of the next choice in the list, if there is one. The list is computed again.
-    alternative: Option<usize>,
+    /// The index of the next candidate transaction to try, if any. The candidates are recomputed when backtracking.
+    next_candidate: Option<usize>,
 }
 
 impl<'a> SearchPass<'a> {
@@ -71,7 +70,7 @@ impl<'a> SearchPass<'a> {
         let schedule = Schedule::new(accesses, graph);
         Self {
             backtracking,
-            choices: CandidateFinder::new(&schedule),
+            candidate_finder: CandidateFinder::new(&schedule),
             schedule,
             decisions: Vec::new(),
             dead_ends: Set::default(),
@@ -88,33 +87,33 @@ impl<'a> SearchPass<'a> {
         let (mut due, mut choice, mut steps_to_furthest) = (0, 0, 0);
         loop {
             let is_placed = &self.schedule.is_placed;
-            due += accesses.by_end[due..].iter().take_while(|&&it| is_placed[it]).count();
-            let Some(&transaction) = accesses.by_end.get(due) else {
-                self.schedule.placed.retain(|&node| !graph.is_junction(node));
-                return SearchResult::Order(self.schedule.placed);
+            due += accesses.txns_by_end[due..].iter().take_while(|&&it| is_placed[it]).count();
+            let Some(&transaction) = accesses.txns_by_end.get(due) else {
+                self.schedule.placed_nodes.retain(|&node| !graph.is_junction(node));
+                return SearchResult::OrderFound(self.schedule.placed_nodes);
             };
-            let steps = self.steps();
+            let steps = self.work_steps();
             if due > self.best_progress {
                 (self.best_progress, steps_to_furthest) = (due, steps);
             }
             if steps >= steps_max || steps - steps_to_furthest >= stalled_max {
-                return SearchResult::Stopped(accesses.by_end[self.best_progress]);
+                return SearchResult::Stopped(accesses.txns_by_end[self.best_progress]);
             }
-            let list = self.choices.list(&self.schedule, transaction);
+            let list = self.candidate_finder.find_candidates(&self.schedule, transaction);
             let is_dead = self.dead_ends.contains(&self.schedule.fingerprint);
             if let Some(&chosen) = list.get(choice).filter(|_| !is_dead) {
-                let alternative = Some(choice + 1).filter(|&next| next < list.len());
+                let next_candidate = Some(choice + 1).filter(|&next| next < list.len());
                 self.decisions.push(Decision {
-                    schedule_len: self.schedule.placed.len(),
+                    schedule_len: self.schedule.placed_nodes.len(),
                     first_unplaced: due,
-                    alternative,
+                    next_candidate,
                 });
-                self.schedule.place(chosen);
+                self.schedule.place_transaction(chosen);
                 choice = 0;
             } else if let Some(resumed) = self.backtrack() {
                 (due, choice) = resumed;
             } else {
-                return SearchResult::Exhausted(accesses.by_end[self.best_progress]);
+                return SearchResult::Exhausted(accesses.txns_by_end[self.best_progress]);
             }
         }
     }
@@ -122,32 +121,35 @@ impl<'a> SearchPass<'a> {
     /// Undoes choices until one has an alternative. Returns that choice's `first_unplaced`, and the alternative.
     fn backtrack(&mut self) -> Option<(usize, usize)> {
         let now = Some(self.best_progress);
-        for &key in &self.choices.blocking_keys {
+        for &key in &self.candidate_finder.blocking_keys {
             self.stuck_at[key] = now;
         }
         loop {
             self.dead_ends.insert(self.schedule.fingerprint);
-            let Decision { schedule_len, first_unplaced, alternative } = self.decisions.pop()?;
-            let chosen = self.schedule.accesses.of_transaction(self.schedule.placed[schedule_len]);
+            let Decision { schedule_len, first_unplaced, next_candidate } = self.decisions.pop()?;
+            let chosen =
+                self.schedule.accesses.of_transaction(self.schedule.placed_nodes[schedule_len]);
             self.schedule.truncate(schedule_len);
             let is_suspect = chosen.iter().any(|it| self.stuck_at[it.key] == now);
             if is_suspect {
-                // Suspect all of this transaction's keys, because an earlier choice on any of them may have forced this
-                // choice.
+                // Mark all of this transaction's keys as blocking, as an earlier choice on any of them may have forced
+                // this one.
                 for access in chosen {
                     self.stuck_at[access.key] = now;
                 }
             }
-            if let Some(alternative) = alternative
+            if let Some(next_candidate) = next_candidate
                 && (is_suspect || self.backtracking == Backtracking::Chronological)
             {
-                return Some((first_unplaced, alternative));
+                return Some((first_unplaced, next_candidate));
             }
         }
     }
 
-    fn steps(&self) -> u64 {
-        self.schedule.steps + self.choices.steps + STEPS_PER_DEAD_END * self.dead_ends.len() as u64
+    fn work_steps(&self) -> u64 {
+        self.schedule.work_steps
+            + self.candidate_finder.work_steps
+            + STEPS_PER_DEAD_END * self.dead_ends.len() as u64
     }
 }
 

@@ -154,5 +154,4 @@ impl fmt::Display for Value {
     }
 }
 
-/// The maximum number of characters of one value in a report.
 const CHARACTERS_SHOWN_MAX: usize = 60;

@@ -39,37 +39,37 @@ pub fn check(history: &History) -> Verdict {
     check_with_effort(history, 1)
 }
 
-/// Like [`check`], but lets the search take `effort` times as many steps. With 0 it makes no choice.
+/// Like [`check`], but multiplies the search's step limit by `effort`. With 0, the search makes no guesses.
 pub fn check_with_effort(history: &History, effort: u32) -> Verdict {
     let mut findings = Findings::new(history);
     let mut accesses = Accesses::new(history, &mut findings);
     let lists = Lists::check(&mut accesses, &mut findings);
     check_values(&mut accesses, &mut findings);
-    // Dependencies mean something only if every value that was read can be traced.
+    // Stop here, because the dependency graph is valid only if every value read can be traced to a writer.
     if findings.count > 0 {
-        return violated(findings);
+        return violation_verdict(findings);
     }
-    let graph = dependencies(&accesses, &lists);
-    for cycle in cycles::find(&graph) {
-        explanation::report(&graph, &cycle, &mut findings);
+    let graph = dependency_graph(&accesses, &lists);
+    for cycle in cycles::find_cycles(&graph) {
+        explanation::report_cycle(&graph, &cycle, &mut findings);
     }
     if findings.count > 0 {
-        return violated(findings);
+        return violation_verdict(findings);
     }
     match search(&accesses, &graph, effort) {
-        SearchResult::Order(order) => {
+        SearchResult::OrderFound(order) => {
             assert!(replay::is_valid_order(history, &order), "the search found a wrong order");
             Verdict::Serializable { order }
         }
         SearchResult::Exhausted(furthest) => {
-            findings.add(Kind::NoOrder, |names| {
+            findings.add(Kind::NoSerialOrder, |names| {
                 let furthest = names.transaction(furthest);
                 format!("The search ruled out every order. None of them got past {furthest}.")
             });
-            violated(findings)
+            violation_verdict(findings)
         }
         SearchResult::Stopped(furthest) => {
-            Verdict::Undecided { stuck_at: Labels::new(history).cite(furthest) }
+            Verdict::Undecided { stuck_at: Labels::new(history).txn_ref(furthest) }
         }
     }
 }
@@ -79,20 +79,26 @@ fn check_values(accesses: &mut Accesses<'_>, findings: &mut Findings<'_>) {
     for (number, key) in accesses.history.keys.iter().enumerate() {
         match key.kind {
             KeyType::List => {}
-            KeyType::Counter => counters::check(accesses, number, findings),
-            _ => registers::check(accesses, number, findings),
+            KeyType::Counter => counters::check_bounds(accesses, number, findings),
+            _ => registers::check_reads(accesses, number, findings),
         }
         chain::check_lost_updates(accesses, number, findings);
     }
 }
 
-fn dependencies(accesses: &Accesses<'_>, lists: &Lists<'_>) -> Graph {
+fn dependency_graph(accesses: &Accesses<'_>, lists: &Lists<'_>) -> Graph {
     let mut graph = Builder::new(accesses.history.records.len());
     for (number, key) in accesses.history.keys.iter().enumerate() {
         if key.kind == KeyType::List {
             lists.add_edges(accesses, number, &mut graph);
         } else if key.kind == KeyType::Counter {
-            chain::link(accesses, number, &chain::from_results(accesses, number), None, &mut graph);
+            chain::add_edges(
+                accesses,
+                number,
+                &chain::infer_order(accesses, number),
+                None,
+                &mut graph,
+            );
         }
     }
     registers::add_edges(accesses, &mut graph);
@@ -100,6 +106,6 @@ fn dependencies(accesses: &Accesses<'_>, lists: &Lists<'_>) -> Graph {
     graph.finish()
 }
 
-fn violated(findings: Findings<'_>) -> Verdict {
+fn violation_verdict(findings: Findings<'_>) -> Verdict {
     Verdict::Violated { anomalies: findings.anomalies, count: findings.count }
 }

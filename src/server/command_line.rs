@@ -58,7 +58,6 @@ fn with_flag_suggestion(
     error
 }
 
-/// Builds the definition of the whole command line.
 pub(crate) fn command() -> Command {
     Command::new("sunstar")
         .version(VERSION.as_str())

@@ -44,7 +44,7 @@ fn print_completions(mut program: Command, shell: Shell) -> Result<(), Failure> 
     clap_complete::generate(shell, &mut program, "sunstar", &mut script);
     match io::stdout().write_all(&script) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        written => written.map_err(Failure::failed),
+        written => written.map_err(Failure::general),
     }
 }
 
@@ -52,6 +52,6 @@ fn man_pages(program: Command, directory: &Path) -> Result<(), Failure> {
     fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(program, directory))
         .map_err(|error| {
-            Failure::failed(format!("cannot write to `{}`: {error}", directory.display()))
+            Failure::general(format!("cannot write to `{}`: {error}", directory.display()))
         })
 }

@@ -66,8 +66,10 @@ pub fn main() -> ExitCode {
         ("export", _) => backup::export(matches),
         ("bench", _) => Ok(load::command_line::run("sunstar", matches)),
         ("ctl", Some((name, matches))) => ctl::run(name, matches),
-        ("config", Some(("check", matches))) => config::commands::check(file, matches),
-        ("config", Some(("print", matches))) => config::commands::print(file.as_deref(), matches),
+        ("config", Some(("check", matches))) => config::commands::validate(file, matches),
+        ("config", Some(("print", matches))) => {
+            config::commands::print_config(file.as_deref(), matches)
+        }
         ("inspect", Some(("backup", matches))) => backup::inspect(matches),
         ("inspect", Some(("backups", matches))) => backup::list(matches),
         ("inspect", Some((name, matches))) => inspect::inspect(name, matches),

@@ -16,30 +16,30 @@ use super::config::machine::Machine;
 use super::config::{Config, cluster, cpu_list};
 
 /// Parses and reprints a configuration file, assuming a machine with four CPUs and 8 GiB.
-pub fn configuration(text: &str) -> Option<String> {
+pub fn reprint_config(text: &str) -> Option<String> {
     let mut layers = Layers::new();
     layers.add_file(Path::new("sunstar.toml"), text).ok()?;
-    let machine = Machine { cpus: vec![0, 1, 2, 3], quota: None, memory: 8 << 30 };
+    let machine = Machine { cpus: vec![0, 1, 2, 3], cpu_quota: None, memory_bytes: 8 << 30 };
     Some(Config::from_layers(&layers, &machine).ok()?.to_toml(&layers))
 }
 
 /// Parses and reprints a size such as `2GiB`.
-pub fn size(text: &str) -> Option<String> {
+pub fn reprint_size(text: &str) -> Option<String> {
     byte_size::parse(text).ok().map(byte_size::format)
 }
 
 /// Parses and reprints a list of CPUs.
-pub fn cpus(text: &str) -> Option<String> {
+pub fn reprint_cpus(text: &str) -> Option<String> {
     cpu_list::parse(text).ok().map(|cpus| cpu_list::format(&cpus))
 }
 
 /// Parses and reprints the value of `--initial-nodes`.
-pub fn nodes(text: &str) -> Option<String> {
+pub fn reprint_nodes(text: &str) -> Option<String> {
     cluster::parse_initial_nodes(text).ok().map(|nodes| cluster::format_nodes(&nodes))
 }
 
 /// Returns the cgroup limits on memory (bytes) and CPU (thousandths). `read` returns a file's text.
-pub fn control_groups(read: &dyn Fn(&str) -> Option<String>) -> (Option<u64>, Option<u64>) {
-    let CgroupLimits { memory, millicpus } = CgroupLimits::detect(read);
-    (memory, millicpus)
+pub fn cgroup_limits(read: &dyn Fn(&str) -> Option<String>) -> (Option<u64>, Option<u64>) {
+    let CgroupLimits { memory_bytes, millicpus } = CgroupLimits::detect(read);
+    (memory_bytes, millicpus)
 }

@@ -37,7 +37,7 @@ pub struct DamageTracker {
 
 /// The repair progress of a node with a damaged disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct RepairProgress {
     /// Whether the node is running and none of its replicas may have lost data.
     pub is_intact: bool,
     /// Whether a restart from the current disk would find no data loss, and no injected damage is pending.
@@ -81,8 +81,8 @@ impl DamageTracker {
     }
 
     /// Clears a node's damage if `condition` shows that it is repaired, and returns whether it did.
-    pub fn recheck(&mut self, node: NodeId, condition: Progress) -> bool {
-        let Progress { is_intact, would_restart_intact, is_voter } = condition;
+    pub fn recheck(&mut self, node: NodeId, condition: RepairProgress) -> bool {
+        let RepairProgress { is_intact, would_restart_intact, is_voter } = condition;
         let sound = match self.damage_of(node) {
             None => false,
             Some(DiskDamage::Corrupted) => is_intact && would_restart_intact,
@@ -99,16 +99,16 @@ impl DamageTracker {
 mod tests {
     use super::*;
 
-    const HEALTHY: Progress =
-        Progress { is_intact: true, would_restart_intact: true, is_voter: true };
+    const FULLY_REPAIRED: RepairProgress =
+        RepairProgress { is_intact: true, would_restart_intact: true, is_voter: true };
 
-    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    fn node_ids(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 
     #[test]
     fn at_most_a_minority_of_each_configuration_is_damaged() {
-        let three = [nodes(&[1, 2, 3]), nodes(&[3, 4, 5])];
+        let three = [node_ids(&[1, 2, 3]), node_ids(&[3, 4, 5])];
         let may = |atlas: &DamageTracker, id, sets: &[Vec<NodeId>]| {
             atlas.may_damage(NodeId(id), sets.iter().map(Vec::as_slice))
         };
@@ -117,11 +117,11 @@ mod tests {
         atlas.mark_damaged(NodeId(1));
         let allowed: Vec<u64> = (1..=6).filter(|&id| may(&atlas, id, &three)).collect();
         assert_eq!(allowed, [1, 4, 5, 6], "two and three vote with one; six votes nowhere");
-        let five = [nodes(&[1, 2, 3, 4, 5])];
+        let five = [node_ids(&[1, 2, 3, 4, 5])];
         assert!(may(&atlas, 2, &five));
         atlas.mark_lost(NodeId(2));
         assert!(!may(&atlas, 3, &five) && may(&atlas, 2, &five));
-        let alone = [nodes(&[7]), nodes(&[8, 9])];
+        let alone = [node_ids(&[7]), node_ids(&[8, 9])];
         assert!(!may(&atlas, 7, &alone) && !may(&atlas, 8, &alone));
     }
 
@@ -129,13 +129,15 @@ mod tests {
     fn damage_is_cleared_only_after_a_full_repair() {
         let (mut atlas, node) = (DamageTracker::default(), NodeId(1));
         atlas.mark_damaged(node);
-        assert!(!atlas.recheck(node, Progress { would_restart_intact: false, ..HEALTHY }));
-        assert!(!atlas.recheck(node, Progress { is_intact: false, ..HEALTHY }));
+        assert!(
+            !atlas.recheck(node, RepairProgress { would_restart_intact: false, ..FULLY_REPAIRED })
+        );
+        assert!(!atlas.recheck(node, RepairProgress { is_intact: false, ..FULLY_REPAIRED }));
         atlas.mark_lost(node);
         atlas.mark_damaged(node);
         assert_eq!(atlas.damaged_nodes().collect::<Vec<_>>(), [(node, DiskDamage::Lost)]);
-        assert!(!atlas.recheck(node, Progress { is_voter: false, ..HEALTHY }));
-        assert!(atlas.recheck(node, HEALTHY));
+        assert!(!atlas.recheck(node, RepairProgress { is_voter: false, ..FULLY_REPAIRED }));
+        assert!(atlas.recheck(node, FULLY_REPAIRED));
         assert_eq!(atlas.damage_of(node), None);
     }
 }

@@ -5,21 +5,21 @@ use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{AlignedBuf, Micros, NodeId, Time};
 use sunstar_peering::{Bootstrap, Cluster, NewCluster};
 use sunstar_reactor::map_bytes::decode_map;
-use sunstar_wire::frame::{Scan, scan};
+use sunstar_wire::frame::{Scanned, scan};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
 use super::environment::Environment;
 use super::network::{Side, WireId};
 use super::packet::{Packet, Port};
 
-/// How long the other end may take to send its greeting or its answer.
+/// How long to wait for a peer's handshake or discovery response.
 const RESPONSE_TIMEOUT: Micros = Micros::from_secs(1);
 
 /// A process that looks for its cluster.
 #[derive(Debug)]
 pub(super) struct Bootstrapper {
     pub(super) bootstrap: Bootstrap,
-    blueprint: NewCluster,
+    new_cluster: NewCluster,
     sockets: VecMap<WireId, Socket>,
 }
 
@@ -33,8 +33,8 @@ struct Socket {
 }
 
 impl Bootstrapper {
-    pub(super) fn new(bootstrap: Bootstrap, blueprint: NewCluster) -> Self {
-        Self { bootstrap, blueprint, sockets: VecMap::new() }
+    pub(super) fn new(bootstrap: Bootstrap, new_cluster: NewCluster) -> Self {
+        Self { bootstrap, new_cluster, sockets: VecMap::new() }
     }
 
     /// Sends the due discovery requests from `host`. Returns the node's cluster once it is known.
@@ -54,7 +54,7 @@ impl Bootstrapper {
             self.bootstrap.decision().expect("all nodes have the same groups and lanes")?;
         Some(
             self.bootstrap
-                .cluster(origin, self.blueprint.clone(), decode_map)
+                .cluster(origin, self.new_cluster.clone(), decode_map)
                 .expect("a valid map"),
         )
     }
@@ -72,11 +72,11 @@ impl Bootstrapper {
         let Some(socket) = self.sockets.get_mut(&wire) else { return out.close(wire, side) };
         socket.input.extend_from_slice(packet.bytes());
         let reply = match scan(&socket.input, PEER_FRAME_BODY_MAX) {
-            Ok(Scan::Frame(frame)) if side == Side::Callee => {
+            Ok(Scanned::Frame(frame)) if side == Side::Callee => {
                 self.bootstrap.handle_hello(out.now, PeerHello::parse(&frame).expect("a greeting"));
                 None
             }
-            Ok(Scan::Frame(frame)) => Some(PeerHelloReply::parse(&frame).expect("an answer")),
+            Ok(Scanned::Frame(frame)) => Some(PeerHelloReply::parse(&frame).expect("an answer")),
             _ if matches!(packet, Packet::Closed) => None,
             _ => return,
         };

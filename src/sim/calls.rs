@@ -17,7 +17,7 @@ use sunstar_history::Operation;
 #[derive(Clone, Debug)]
 pub(super) enum Purpose {
     /// Requests a session token for exactly-once (`ONCE`) commands.
-    Open,
+    OpenSession,
     /// Retries an exactly-once (`ONCE`) command, which must return this earlier reply.
     Retry(Vec<u8>),
     /// A random command, for which any reply is valid.
@@ -36,7 +36,6 @@ pub(super) struct WatchTransaction {
     /// When the next request is due.
     pub(super) due_at: Time,
     pub(super) key: Vec<u8>,
-    /// The value to write.
     value: Vec<u8>,
     step: WatchStep,
 }
@@ -66,7 +65,7 @@ impl WatchTransaction {
                 let call =
                     call_of([b"EXEC", &b"1"[..], key, sign, &call_of([b"SET", key, &value])]);
                 let operation = Operation::CompareAndSet { expected: held.clone(), value };
-                (call, Some(RedisCall { operation, in_transaction: true, retry: None }))
+                (call, Some(RedisCall { operation, in_transaction: true, once_request: None }))
             }
         }
     }
@@ -95,7 +94,7 @@ pub(super) struct RedisCall {
     /// Whether the command is wrapped in a transaction of its own.
     in_transaction: bool,
     /// The encoded command and its sequence number, if it was sent as an exactly-once (`ONCE`) command.
-    pub(super) retry: Option<(Vec<u8>, u64)>,
+    pub(super) once_request: Option<(Vec<u8>, u64)>,
 }
 
 /// A scheduled retry of an exactly-once (`ONCE`) command, as a library would send after losing the reply.
@@ -112,7 +111,7 @@ impl OnceRetry {
     /// The longest delay of a retry; long enough for slots to move meanwhile.
     const DELAY_MAX: Micros = Micros::from_secs(8);
 
-    /// The server keeps an exactly-once command's reply for at least this many later ones, allowing for some in flight.
+    /// The minimum number of later commands for which the server keeps a `ONCE` reply, allowing for commands in flight.
     const RETAINED_REPLIES: u64 = 64;
 
     /// Picks the retry's time: either `now` or after a random delay.
@@ -159,8 +158,8 @@ impl RedisCall {
             }
             None => call,
         };
-        let retry = token.map(|(_, number)| (call.clone(), number));
-        Some((Self { operation: operation.clone(), in_transaction, retry }, call, reads))
+        let once_request = token.map(|(_, number)| (call.clone(), number));
+        Some((Self { operation: operation.clone(), in_transaction, once_request }, call, reads))
     }
 
     /// Converts a Redis reply to the operation's outcome. Returns `None` if the reply is invalid for the operation.

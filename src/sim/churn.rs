@@ -5,7 +5,7 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_reactor::{GroupOperation, Input};
 
 use super::faults::Fault;
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::world::World;
 
 /// The request ID bit that marks admin requests whose responses are ignored.
@@ -19,7 +19,7 @@ impl World {
         let groups: Vec<GroupId> = groups.filter(|&group| meta || group != META).collect();
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let moving = self.invariants.migrating_groups();
-        let random = self.fault_mix.random(fault);
+        let random = self.fault_mix.rng_for(fault);
         let aimed = random.choice(moving).filter(|group| groups.contains(group) && random.bool());
         let group = aimed.unwrap_or(groups[random.usize(0..groups.len())]);
         let node = nodes[random.usize(0..nodes.len())];
@@ -29,12 +29,12 @@ impl World {
         };
         let Self { nodes, env, .. } = self;
         let host = nodes.get_mut(&asked).expect("a node of the cluster");
-        host.answers.retain(|answer| answer.ticket & REQUEST_ID_TAG == 0);
+        host.replies.retain(|answer| answer.ticket & REQUEST_ID_TAG == 0);
         let Some(process) = &mut host.process else { return };
         env.trace.log(env.now, || format!("{asked} is asked for {group}: {operation:?}"));
         let core = ShardMap::home_core(group, process.core_count());
         let input = Input::AdminGroup { ticket: REQUEST_ID_TAG, group, operation };
-        process.push(env, core, Queued::Input(input));
+        process.push(env, core, InboxItem::Input(input));
         self.fault_counts.increment(fault);
     }
 }

@@ -53,16 +53,14 @@ pub(super) struct Client {
     next_sequence: u64,
     /// Chooses how operations are encoded, and which unrecorded commands are sent.
     random: fastrand::Rng,
-    /// The request ID of the next command.
-    next_ticket: u64,
+    next_request_id: u64,
     /// Whether the client generates its own commands.
     is_active: bool,
-    /// The earliest time to generate the next command.
     next_command_at: Time,
     /// When the client's process exits.
     ends_at: Time,
     /// Whether the client is shutting down gracefully, and so starts no more commands.
-    stopping: bool,
+    is_shutting_down: bool,
     /// The open connections, by the client's local IDs.
     connections: VecSet<ConnectionId>,
 }
@@ -73,13 +71,11 @@ pub(super) type Records = Vec<Record>;
 /// The low bits of a global connection ID that hold the client's local ID. The high bits hold the client's number.
 pub(super) const LOCAL_ID_BITS: u32 = 32;
 
-/// Returns the number of the client that owns the connection.
 pub(super) const fn client_of(connection: ConnectionId) -> u64 {
     connection.0 >> LOCAL_ID_BITS
 }
 
 impl Client {
-    /// Creates a client that exits at `ends_at`.
     pub(super) fn new(
         id: u64,
         addresses: &[String],
@@ -102,11 +98,11 @@ impl Client {
             random: random.fork(),
             generator: CommandGenerator::new(id, random),
             pending: VecMap::new(),
-            next_ticket: 1,
+            next_request_id: 1,
             is_active: false,
             next_command_at: Time(0),
             ends_at,
-            stopping: false,
+            is_shutting_down: false,
             connections: VecSet::new(),
         }
     }
@@ -122,23 +118,22 @@ impl Client {
     }
 
     /// Commands without an outcome, the oldest first.
-    pub(super) fn outstanding(&self) -> impl ExactSizeIterator<Item = &Begun> {
+    pub(super) fn pending_commands(&self) -> impl ExactSizeIterator<Item = &Begun> {
         self.pending.values()
     }
 
     /// Whether the client's lifetime is over or its shutdown is complete.
     pub(super) fn has_ended(&self, now: Time) -> bool {
-        now >= self.ends_at || self.stopping && self.core.is_closed()
+        now >= self.ends_at || self.is_shutting_down && self.core.is_closed()
     }
 
     /// Starts a graceful shutdown that waits for replies until `until` at the latest.
     pub(super) fn shut_down(&mut self, now: Time, until: Time) {
-        self.stopping = true;
+        self.is_shutting_down = true;
         self.ends_at = self.ends_at.min(until);
         self.core.shut_down(now);
     }
 
-    /// Handles an event of the client's connections or timer.
     pub(super) fn handle(&mut self, happened: &ClientEvent, now: Time) {
         match *happened {
             ClientEvent::Timer { .. } => self.core.handle_timeout(now),
@@ -157,9 +152,9 @@ impl Client {
 
     /// Submits one operation, to be recorded in the history.
     pub(super) fn submit(&mut self, key: Vec<u8>, operation: Operation, now: Time) {
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
-        let command = command(&key, &operation);
+        let ticket = self.next_request_id;
+        self.next_request_id += 1;
+        let command = native_command(&key, &operation);
         self.core.submit(now, ticket, command).expect("within the limits of key and value");
         self.add_pending(ticket, key, operation, now);
     }
@@ -187,8 +182,8 @@ impl Client {
         self.unrecorded_calls.insert(ticket, aside);
     }
 
-    /// Submits limit test `number`. `trial` holds its key, its command, and whether it only reads.
-    pub(super) fn submit_trial(
+    /// Submits limit test `number`: the encoded command `call` on `key`. `reads` says whether it is read-only.
+    pub(super) fn submit_limit_test(
         &mut self,
         number: usize,
         key: &str,
@@ -209,13 +204,13 @@ impl Client {
     }
 
     pub(super) const fn is_shutting_down(&self) -> bool {
-        self.stopping
+        self.is_shutting_down
     }
 
     /// Submits an encoded Redis command, and returns its ticket.
     fn submit_call(&mut self, key: &[u8], call: &[u8], reads: bool, now: Time) -> u64 {
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
+        let ticket = self.next_request_id;
+        self.next_request_id += 1;
         let command = Command::Call { key, call, reads };
         self.core.submit(now, ticket, command).expect("within the limits of key and value");
         ticket
@@ -223,7 +218,8 @@ impl Client {
 
     /// Sends the next request of each `WATCH` transaction that is due.
     fn advance_transactions(&mut self, now: Time) {
-        let is_due = |watching: &mut WatchTransaction| watching.due_at <= now && !self.stopping;
+        let is_due =
+            |watching: &mut WatchTransaction| watching.due_at <= now && !self.is_shutting_down;
         for watching in self.watch_transactions.extract_if(.., is_due).collect::<Vec<_>>() {
             let (call, guise) = watching.next_call();
             let ticket = self.submit_call(&watching.key, &call, false, now);
@@ -238,7 +234,7 @@ impl Client {
 
     /// Sends the due retries of exactly-once commands, unless the server may have dropped their stored replies.
     fn send_retries(&mut self, now: Time) {
-        if self.stopping {
+        if self.is_shutting_down {
             return;
         }
         for repeat in self.retries.extract_if(.., |repeat| repeat.due_at <= now).collect::<Vec<_>>()
@@ -257,14 +253,14 @@ impl Client {
 
     /// Submits `commands` as one atomic batch.
     fn submit_batch(&mut self, commands: Vec<(Vec<u8>, Operation)>, now: Time) {
-        let ticket = self.next_ticket;
-        let batch: Vec<_> = commands.iter().map(|(key, it)| command(key, it)).collect();
+        let ticket = self.next_request_id;
+        let batch: Vec<_> = commands.iter().map(|(key, it)| native_command(key, it)).collect();
         self.core.submit_multi(now, ticket, &batch).expect("within all limits, and of one slot");
         let client = self.id;
         for (key, operation) in commands {
             let begun = Begun { client, key, operation, invoked: now };
-            self.pending.insert(self.next_ticket, begun);
-            self.next_ticket += 1;
+            self.pending.insert(self.next_request_id, begun);
+            self.next_request_id += 1;
         }
     }
 
@@ -281,26 +277,26 @@ impl Client {
     ///
     /// # Errors
     /// If the client receives an invalid outcome.
-    pub(super) fn serve(
+    pub(super) fn run_due_work(
         &mut self,
         habits: Option<&Workload>,
         world: &mut World,
         records: &mut Records,
     ) -> Result<(), Failure> {
         let habits = habits.filter(|_| self.is_active);
-        self.pump(world, records)?;
+        self.drive_io(world, records)?;
         if let Some(habits) = habits {
             self.send_retries(world.now());
             self.advance_transactions(world.now());
             self.submit_generated(habits, world.now());
-            self.pump(world, records)?;
+            self.drive_io(world, records)?;
         }
         if let Some((key, call, reads)) =
             self.probe.as_mut().and_then(|it| it.poll_request(world.now()))
         {
             let ticket = self.submit_call(&key, &call, reads, world.now());
             self.unrecorded_calls.insert(ticket, Purpose::Probe);
-            self.pump(world, records)?;
+            self.drive_io(world, records)?;
         }
         if let Some(at) = self.deadline(habits) {
             world.set_timer(self.id, at);
@@ -310,7 +306,7 @@ impl Client {
 
     /// Generates and submits a command, if one is due and the in-flight limit allows it.
     fn submit_generated(&mut self, habits: &Workload, now: Time) {
-        if self.stopping
+        if self.is_shutting_down
             || now < self.next_command_at
             || self.pending.len() >= habits.outstanding_max
         {
@@ -334,7 +330,12 @@ impl Client {
         let is_call = self.random.u32(0..100) < habits.redis_percent;
         if is_call && self.unrecorded_calls.len() < habits.outstanding_max {
             if self.session_token.is_none() {
-                self.submit_unrecorded(&key, &call_of(["SESSION", "OPEN"]), Purpose::Open, now);
+                self.submit_unrecorded(
+                    &key,
+                    &call_of(["SESSION", "OPEN"]),
+                    Purpose::OpenSession,
+                    now,
+                );
             }
             let call = calls::random_write(&key, &mut self.random);
             self.submit_unrecorded(&key, &call, Purpose::RandomCommand, now);
@@ -347,7 +348,7 @@ impl Client {
     }
 
     /// Performs the client library's I/O actions and records its outcomes, until neither is left.
-    fn pump(&mut self, world: &mut World, records: &mut Records) -> Result<(), Failure> {
+    fn drive_io(&mut self, world: &mut World, records: &mut Records) -> Result<(), Failure> {
         loop {
             while let Some(action) = self.core.poll_action() {
                 self.perform_action(action, world);
@@ -361,7 +362,7 @@ impl Client {
     /// Returns when the client must next be polled.
     fn deadline(&self, habits: Option<&Workload>) -> Option<Time> {
         let room = |habits: &Workload| self.pending.len() < habits.outstanding_max;
-        let may_begin = !self.stopping && habits.is_some_and(room);
+        let may_begin = !self.is_shutting_down && habits.is_some_and(room);
         let begins = may_begin.then_some(self.next_command_at);
         let calls = self.probe.as_ref().and_then(Probe::deadline);
         [self.core.deadline(), begins, calls, Some(self.ends_at)].into_iter().flatten().min()
@@ -405,7 +406,7 @@ fn local_id(connection: ConnectionId) -> ConnectionId {
     ConnectionId(connection.0 & ((1 << LOCAL_ID_BITS) - 1))
 }
 
-fn command<'a>(key: &'a [u8], operation: &'a Operation) -> Command<'a> {
+fn native_command<'a>(key: &'a [u8], operation: &'a Operation) -> Command<'a> {
     match operation {
         Operation::Get => Command::Get { key },
         Operation::Put { value } => Command::Put { key, value },

@@ -18,7 +18,6 @@ const INITIAL_READING_US: u64 = 3_600_000_000;
 /// The initial wall-clock time without skew: a day in 2023.
 const INITIAL_WALL_US: u64 = 1_700_000_000_000_000;
 
-/// One node's clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeClock {
     /// The true time of the last rate change or jump.
@@ -59,7 +58,6 @@ impl NodeClock {
         (self.base_reading, self.changed_at, self.rate) = (self.read(now), now, rate);
     }
 
-    /// Moves the clock forward by `by`.
     pub(super) fn jump(&mut self, now: Time, by: Micros) {
         (self.base_reading, self.changed_at) = (self.read(now) + by, now);
     }

@@ -18,16 +18,14 @@ use super::network::{Network, Route, Side, WireId};
 const DELAY_ONE_IN: [(Step, u32); 3] = [(Step::Try, 3), (Step::TryHolding, 3), (Step::Run, 12)];
 
 /// The minimum time between two injected delays, in which the clients catch up.
-const COOLDOWN: Micros = Micros::from_millis(500);
+const DELAY_COOLDOWN: Micros = Micros::from_millis(500);
 
 /// The length of an injected delay in µs: about as long as a lease or a gateway's timeout.
 const DELAY_MICROS: Range<u64> = 1_500_000..4_500_000;
 
 #[derive(Debug, Default)]
 pub(super) struct CommitDelays {
-    /// The time at which all injected delays end.
     pub(super) ends_at: Time,
-    /// The most recent injected delay.
     last_delay: Option<RouteDelay>,
 }
 
@@ -51,7 +49,7 @@ impl CommitDelays {
         random: &mut Rng,
     ) -> Option<RouteDelay> {
         let route = network.route_of(wire).filter(|_| now < self.ends_at)?;
-        let is_due = self.last_delay.is_none_or(|jam| jam.until + COOLDOWN <= now);
+        let is_due = self.last_delay.is_none_or(|jam| jam.until + DELAY_COOLDOWN <= now);
         let begins = is_due
             && DELAY_ONE_IN
                 .iter()

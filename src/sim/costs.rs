@@ -5,9 +5,9 @@ use sunstar_base::{CoreId, GroupId, Micros, NodeId, Slot};
 use sunstar_placement::META;
 use sunstar_reactor::{Input, PlacementOperation};
 
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::process::Core;
-use super::shape::Shape;
+use super::shape::Spec;
 use super::world::World;
 
 /// Long enough for a cluster to become idle, and for nodes that share no group to disconnect.
@@ -34,15 +34,15 @@ pub(super) struct SentTraffic {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeCosts {
     /// Open connections while the cluster is idle.
-    pub sockets: usize,
+    pub idle_sockets: usize,
     /// Messages sent per second while the cluster is idle.
     pub idle_messages: u64,
     /// The peer traffic that the node sends when a slot moves between two groups on other nodes.
-    pub per_move: Traffic,
+    pub traffic_per_move: Traffic,
     /// The peer traffic that the node sends when an unrelated node crashes.
-    pub per_crash: Traffic,
+    pub traffic_per_crash: Traffic,
     /// The heap bytes of the node's process at the end.
-    pub memory: usize,
+    pub heap_bytes: usize,
 }
 
 /// The costs of an ordinary node, and of the shard master's leader. `heap` returns the bytes allocated now.
@@ -50,7 +50,7 @@ pub struct NodeCosts {
 /// # Panics
 /// If the slot does not move, or a node does not learn every group's leader. The shape needs at least eight nodes,
 /// and a group for each.
-pub fn measure_costs(seed: u64, shape: Shape, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
+pub fn measure_costs(seed: u64, shape: Spec, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
     let (count, last) = (shape.cores.len() as u64, GroupId(shape.groups));
     let mut world = World::new(seed, shape);
     world.run_for(SETTLE_TIME);
@@ -76,11 +76,11 @@ pub fn measure_costs(seed: u64, shape: Shape, heap: &dyn Fn() -> usize) -> [Node
         let before = heap();
         world.nodes.get_mut(id).expect("it was measured").process = None;
         costs[i] = NodeCosts {
-            sockets: sockets[i],
+            idle_sockets: sockets[i],
             idle_messages: (idle[i].peering.messages + idle[i].batches.messages) / seconds,
-            per_move: change[i].batches,
-            per_crash: crash[i].batches,
-            memory: before - heap(),
+            traffic_per_move: change[i].batches,
+            traffic_per_crash: crash[i].batches,
+            heap_bytes: before - heap(),
         };
     }
     costs
@@ -93,9 +93,9 @@ impl Traffic {
     }
 }
 
-impl Shape {
+impl Spec {
     /// Disables the full mesh, and adds enough nodes that some share no group.
-    pub(super) fn make_sparse(&mut self) {
+    pub(super) fn disable_full_mesh(&mut self) {
         let nodes = self.cores.len().max(7);
         self.cores = self.cores.iter().copied().cycle().take(nodes).collect();
         self.full_mesh_nodes_max = 0;
@@ -125,7 +125,7 @@ impl World {
     fn request_move(&mut self, at: NodeId, slot: Slot, to: GroupId) {
         let slot = u16::try_from(slot.position()).expect("slots are numbered by u16");
         let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to };
-        let letter = Queued::Input(Input::Placement { ticket: 0, operation });
+        let letter = InboxItem::Input(Input::Placement { ticket: 0, operation });
         let process = self.nodes.get_mut(&at).and_then(|node| node.process.as_mut());
         process.expect("it runs").push(&mut self.env, CoreId(0), letter);
     }

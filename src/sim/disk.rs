@@ -15,7 +15,7 @@
 //! takes.
 //!
 //! *In*: `write`, `read`, `mark_end`, `create_segment`, `expedite_segment`, `write_snapshot`, `remove_snapshots`,
-//! `write_map`, as `io::disk` takes them; `crash_process`, `power_loss`, `wipe` and the faults. *Out*: `poll`, when `deadline`
+//! `write_map`, as `io::disk` takes them; `crash_process`, `lose_power`, `wipe` and the faults. *Out*: `poll`, when `deadline`
 //! says so; `start`.
 
 mod contents;
@@ -35,7 +35,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use contents::{SECTOR, chunks};
+use contents::{SECTOR_BYTES, chunks};
 pub use damage::{FilePosition, WriteFault};
 use map::MapWriter;
 use segments::Segments;
@@ -59,14 +59,13 @@ pub struct Disk {
     pub(super) bandwidth: BandwidthLimit,
     random: fastrand::Rng,
     /// The node-wide files: the superblock, the shard map and the known peers.
-    root: Volume,
-    /// The state of pending shard map writes.
+    root_dir: Volume,
     map_writer: MapWriter,
     /// The cores' directories, by layout number. Empty before the first start, and has several entries only if a change
     /// of the core count left some behind.
-    layouts: VecMap<u32, Vec<CoreFiles>>,
+    dir_layouts: VecMap<u32, Vec<CoreFiles>>,
     /// The number of the directory layout that the last start used.
-    layout: u32,
+    current_layout: u32,
     /// The operations in flight, ordered by completion time and then by start order.
     in_flight: VecMap<(Time, u64), (CoreId, Operation)>,
     operations_started: u64,
@@ -75,18 +74,17 @@ pub struct Disk {
     /// Whether the disk is stalled, so that no operation completes.
     is_stalled: bool,
     /// Whether the disk has no space for another segment or snapshot.
-    full: bool,
+    is_full: bool,
 }
 
 /// The contents of an unmounted disk.
 #[derive(Debug, Default)]
-pub(super) struct Files {
-    root: Volume,
-    layouts: VecMap<u32, Vec<CoreFiles>>,
-    layout: u32,
+pub(super) struct DiskContents {
+    root_dir: Volume,
+    dir_layouts: VecMap<u32, Vec<CoreFiles>>,
+    current_layout: u32,
 }
 
-/// One core's files.
 #[derive(Debug, Default)]
 struct CoreFiles {
     volume: Volume,
@@ -175,15 +173,15 @@ impl Disk {
             speed,
             bandwidth: BandwidthLimit::default(),
             random,
-            root: Volume::default(),
+            root_dir: Volume::default(),
             map_writer: MapWriter::default(),
-            layouts: VecMap::new(),
-            layout: 0,
+            dir_layouts: VecMap::new(),
+            current_layout: 0,
             in_flight: VecMap::new(),
             operations_started: 0,
             segment_bytes: 0,
             is_stalled: false,
-            full: false,
+            is_full: false,
         }
     }
 
@@ -223,7 +221,7 @@ impl Disk {
     /// Starts creating a segment; `SegmentReady` or `SegmentFailed` follows.
     pub fn create_segment(&mut self, now: Time, core: CoreId, segment: SegmentId) {
         let bytes = self.segment_bytes;
-        if self.full {
+        if self.is_full {
             let took = self.speed.flush_time(&mut self.random);
             return self.schedule(now + took, core, Operation::NoSpace(segment));
         }
@@ -248,11 +246,10 @@ impl Disk {
         }
     }
 
-    /// Removes a segment that nobody writes or reads. Until a directory is synced, a power loss brings
-    /// it back.
+    /// Removes an unused segment. A power loss restores it until the directory is synced.
     ///
     /// # Panics
-    /// If it was never ready.
+    /// If the segment was never ready.
     pub fn remove_segment(&mut self, core: CoreId, segment: SegmentId) {
         let files = self.core_mut(core);
         files.segments.remove(&mut files.volume, segment);
@@ -315,7 +312,7 @@ impl Disk {
             }
             Operation::NoSpace(segment) => Some(Output::SegmentFailed(segment)),
             Operation::Snapshot(step) => self.snapshot_step(now, core, step),
-            Operation::WriteMap(write) => self.map_written(now, write),
+            Operation::WriteMap(write) => self.complete_map_write(now, write),
         }
     }
 
@@ -334,11 +331,11 @@ impl Disk {
 
     /// Returns each core's files in the current directory layout.
     fn cores(&self) -> &[CoreFiles] {
-        self.layouts.get(&self.layout).map(Vec::as_slice).unwrap_or_default()
+        self.dir_layouts.get(&self.current_layout).map(Vec::as_slice).unwrap_or_default()
     }
 
     fn cores_mut(&mut self) -> &mut [CoreFiles] {
-        self.layouts.get_mut(&self.layout).map(Vec::as_mut_slice).unwrap_or_default()
+        self.dir_layouts.get_mut(&self.current_layout).map(Vec::as_mut_slice).unwrap_or_default()
     }
 
     fn segment_file(&self, core: CoreId, segment: SegmentId) -> FileId {
@@ -368,7 +365,7 @@ impl Disk {
     }
 
     /// Simulates a power loss. Log writes in flight are torn at sector level, and unsynced data may be lost.
-    pub fn power_loss(&mut self) -> PowerLossDamage {
+    pub fn lose_power(&mut self) -> PowerLossDamage {
         let mut lost = PowerLossDamage::default();
         for (_, (core, operation)) in std::mem::take(&mut self.in_flight) {
             match operation {
@@ -377,8 +374,8 @@ impl Disk {
                 _ => {}
             }
         }
-        let cores = self.layouts.values_mut().flatten();
-        let volumes = cores.map(|core| &mut core.volume).chain([&mut self.root]);
+        let cores = self.dir_layouts.values_mut().flatten();
+        let volumes = cores.map(|core| &mut core.volume).chain([&mut self.root_dir]);
         for volume in volumes {
             let its = volume.lose_power(&mut self.random);
             lost.directory_changes += its.directory_changes;
@@ -393,25 +390,31 @@ impl Disk {
     /// # Panics
     /// If an operation is in flight.
     pub fn wipe(&mut self) {
-        self.mount(Files::default());
+        self.mount(DiskContents::default());
     }
 
     /// Replaces the disk's contents with `files`, and returns the previous contents.
-    pub(super) fn mount(&mut self, mut files: Files) -> Files {
+    pub(super) fn mount(&mut self, mut files: DiskContents) -> DiskContents {
         assert!(self.in_flight.is_empty(), "a process writes to it");
-        std::mem::swap(&mut self.root, &mut files.root);
-        std::mem::swap(&mut self.layouts, &mut files.layouts);
-        std::mem::swap(&mut self.layout, &mut files.layout);
+        std::mem::swap(&mut self.root_dir, &mut files.root_dir);
+        std::mem::swap(&mut self.dir_layouts, &mut files.dir_layouts);
+        std::mem::swap(&mut self.current_layout, &mut files.current_layout);
         files
     }
 
     /// Copies all files, without the writes in flight.
-    pub(super) fn copy(&self) -> Files {
+    pub(super) fn copy(&self) -> DiskContents {
         let copy =
             |core: &CoreFiles| CoreFiles { volume: core.volume.clone(), ..CoreFiles::default() };
-        let layouts =
-            self.layouts.iter().map(|(&layout, cores)| (layout, cores.iter().map(copy).collect()));
-        Files { root: self.root.clone(), layouts: layouts.collect(), layout: self.layout }
+        let layouts = self
+            .dir_layouts
+            .iter()
+            .map(|(&layout, cores)| (layout, cores.iter().map(copy).collect()));
+        DiskContents {
+            root_dir: self.root_dir.clone(),
+            dir_layouts: layouts.collect(),
+            current_layout: self.current_layout,
+        }
     }
 
     /// Stalls or resumes all disk operations.
@@ -421,12 +424,12 @@ impl Disk {
 
     /// Sets whether the disk is out of space for new segments and snapshots.
     pub fn set_full(&mut self, full: bool) {
-        self.full = full;
+        self.is_full = full;
     }
 
     /// Whether the disk is out of space.
     pub fn is_full(&self) -> bool {
-        self.full
+        self.is_full
     }
 
     /// Returns the number of cores with a log on this disk; 0 before the first start.
@@ -443,7 +446,7 @@ impl Disk {
     fn tear_write(&mut self, core: CoreId, write: &LogWrite) -> usize {
         let odds = self.random.u32(0..=100);
         let mut lost = 0;
-        for (at, sector) in chunks(write.offset, &write.bytes, SECTOR) {
+        for (at, sector) in chunks(write.offset, &write.bytes, SECTOR_BYTES) {
             if self.random.u32(0..100) < odds {
                 lost += 1;
             } else {

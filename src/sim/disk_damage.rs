@@ -7,7 +7,7 @@
 use sunstar_base::{CoreId, Micros, NodeId};
 use sunstar_placement::ShardMap;
 
-use super::atlas::{DamageTracker, DiskDamage, Progress};
+use super::atlas::{DamageTracker, DiskDamage, RepairProgress};
 use super::disk::{OpenError, WriteFault};
 use super::event::Event;
 use super::fault_mix::period;
@@ -17,11 +17,8 @@ use super::replacement::Replacements;
 use super::volumes::Volumes;
 use super::world::World;
 
-/// How often nodes with damaged disks are checked.
-const CHECK_INTERVAL: Micros = Micros::from_millis(500);
-/// The maximum number of cores per node.
+const REPAIR_CHECK_INTERVAL: Micros = Micros::from_millis(500);
 const CORES_MAX: u16 = 3;
-/// The range of the time that replacing a disk takes.
 const DISK_SWAP_TIME: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(6));
 /// The odds that a member which has lost its disk starts without the current shard map.
 const STALE_MAP_ONE_IN: u32 = 4;
@@ -68,7 +65,7 @@ impl World {
 
     /// Applies a disk fault. Returns a description of its location, or `None` if there was nothing to damage.
     fn apply_disk_damage(&mut self, fault: Fault, id: NodeId) -> Option<String> {
-        let core = self.fault_mix.random(fault).u16(..);
+        let core = self.fault_mix.rng_for(fault).u16(..);
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
         let disk = &mut node.disk;
         let core = CoreId(core.checked_rem(disk.core_count())?);
@@ -119,7 +116,7 @@ impl World {
 
     /// Kills a node's process, and restarts it with a different number of cores.
     pub(super) fn change_cores(&mut self, id: NodeId) {
-        let random = self.fault_mix.random(Fault::CoresChange);
+        let random = self.fault_mix.rng_for(Fault::CoresChange);
         let (smp, dies) = (random.u16(1..=CORES_MAX), random.u32(0..3) == 0);
         let Self { nodes, env, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
@@ -170,7 +167,6 @@ impl World {
         self.restart_in(absence, id);
     }
 
-    /// Checks and advances the repair of every damaged node.
     pub(super) fn check_repairs(&mut self) {
         self.repairs.is_check_scheduled = false;
         self.collect_memberships();
@@ -178,7 +174,7 @@ impl World {
         for (id, illness) in ill {
             let is_unattended = self.repairs.volumes.is_some();
             let votes = illness == DiskDamage::Lost
-                && if is_unattended { self.has_recovered(id) } else { self.replace(id) };
+                && if is_unattended { self.has_recovered(id) } else { self.replace_disk(id) };
             let condition = self.repair_progress(id, votes);
             let sound = self.repairs.tracker.recheck(id, condition);
             if sound {
@@ -192,18 +188,18 @@ impl World {
         }
     }
 
-    fn repair_progress(&mut self, id: NodeId, is_voter: bool) -> Progress {
+    fn repair_progress(&mut self, id: NodeId, is_voter: bool) -> RepairProgress {
         let Self { nodes, env, shape, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         let pending = node.disk.has_pending_damage();
         let is_intact = node.is_intact();
         let would_restart_intact = is_intact && !pending && node.would_restart_intact(env, shape);
-        Progress { is_intact, would_restart_intact, is_voter }
+        RepairProgress { is_intact, would_restart_intact, is_voter }
     }
 
     fn schedule_repair_check(&mut self) {
         if !std::mem::replace(&mut self.repairs.is_check_scheduled, true) {
-            self.env.schedule_in(CHECK_INTERVAL, Event::CheckRepairs);
+            self.env.schedule_in(REPAIR_CHECK_INTERVAL, Event::CheckRepairs);
         }
     }
 }

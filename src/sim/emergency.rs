@@ -4,7 +4,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::limits::SESSIONS_MAX;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_placement::{META, ShardMap};
-use sunstar_reactor::{Effects, GroupOperation, Input, Offline, Override, Survivor};
+use sunstar_reactor::{Effects, GroupOperation, Input, Offline, Survivor, VoterOverride};
 use sunstar_wire::client::encode_open_session;
 
 use super::disk::Output;
@@ -12,7 +12,7 @@ use super::faults::Fault;
 use super::world::World;
 
 /// How long the operator keeps all nodes stopped.
-const DOWNTIME: Micros = Micros::from_millis(300);
+const CLUSTER_DOWNTIME: Micros = Micros::from_millis(300);
 
 /// The maximum number of sessions opened in one event-loop turn.
 const SESSIONS_PER_TURN: u64 = 1_024;
@@ -25,14 +25,14 @@ impl World {
     /// happened; otherwise all nodes only restart.
     ///
     /// The survivor must be one that could win an election in every group. It then has every committed entry, so all
-    /// promises still hold.
+    /// guarantees still hold.
     pub(super) fn lose_quorum(&mut self) -> bool {
         let nodes = self.members();
         let mut logs: VecMap<NodeId, Vec<Survivor>> = VecMap::new();
         for &id in &nodes {
             self.kill(id);
-            self.restart_in(DOWNTIME, id);
-            logs.insert(id, self.offline(id).iter().flat_map(Offline::survivors).collect());
+            self.restart_in(CLUSTER_DOWNTIME, id);
+            logs.insert(id, self.open_offline(id).iter().flat_map(Offline::survivors).collect());
         }
         let could_win = |own: &Survivor| {
             let replicas = logs.values().flatten().filter(|it| it.group == own.group);
@@ -47,7 +47,7 @@ impl World {
         };
         self.fault_counts.increment(Fault::QuorumLost);
         self.env.trace.log(self.env.now, || format!("only {survivor} survives"));
-        let forcing = Override::new(&[survivor], &[], &logs[&survivor]);
+        let forcing = VoterOverride::new(&[survivor], &[], &logs[&survivor]);
         for log in &logs[&survivor] {
             self.force_quorum(survivor, log.group, &forcing);
         }
@@ -97,10 +97,10 @@ impl World {
     }
 
     /// Makes a stopped node the only voter of a group, durably.
-    fn force_quorum(&mut self, id: NodeId, group: GroupId, forcing: &Override) {
+    fn force_quorum(&mut self, id: NodeId, group: GroupId, forcing: &VoterOverride) {
         let core = ShardMap::home_core(group, self.nodes[&id].core_count());
-        let mut offline = self.offline(id).swap_remove(usize::from(core.0));
-        offline.force(group, forcing).expect("the survivor is a voter");
+        let mut offline = self.open_offline(id).swap_remove(usize::from(core.0));
+        offline.force_voters(group, forcing).expect("the survivor is a voter");
         let now = self.env.now;
         let disk = &mut self.node_mut(id).disk;
         while !offline.is_durable() {
@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    fn offline(&mut self, id: NodeId) -> Vec<Offline> {
+    fn open_offline(&mut self, id: NodeId) -> Vec<Offline> {
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
         node.open_offline(&self.env, &self.shape).expect("its disk was not harmed")
     }

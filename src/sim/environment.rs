@@ -8,7 +8,7 @@ use sunstar_placement::ShardMap;
 use super::commit_delays::CommitDelays;
 use super::event::{CoreAddress, Event, Pid};
 use super::gateway::GatewayConfig;
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::network::{Network, Side, WireId};
 use super::packet::{Packet, Port};
 use super::schedule::Schedule;
@@ -26,13 +26,13 @@ pub(super) struct Environment {
     /// The newest shard map that any core has adopted.
     pub(super) map: Rc<ShardMap>,
     /// The latency of a message between two cores of a process.
-    pub(super) mesh_delay: Micros,
+    pub(super) cross_core_delay: Micros,
     /// The generator for small delays and other minor choices.
     pub(super) random: fastrand::Rng,
     /// The newest cluster version that nodes advertise.
     pub(super) version_max: ClusterVersion,
     /// The last time at which a gateway ran without ordering a pipeline's commands across slots.
-    pub(super) unordered_at: Time,
+    pub(super) pipelines_unordered_at: Time,
     /// The gateway settings, or `None` if the run has no Redis clients.
     pub(super) gateways: Option<GatewayConfig>,
     /// Whether gateways send their longer requests in small chunks.
@@ -45,7 +45,7 @@ pub(super) struct Environment {
 impl Environment {
     pub(super) fn new(
         network: Network,
-        mesh_delay: Micros,
+        cross_core_delay: Micros,
         random: fastrand::Rng,
         map: Rc<ShardMap>,
     ) -> Self {
@@ -56,10 +56,10 @@ impl Environment {
             commit_delays: CommitDelays::default(),
             trace: Trace::default(),
             map,
-            mesh_delay,
+            cross_core_delay,
             random,
             version_max: ClusterVersion::NEWEST,
-            unordered_at: Time(0),
+            pipelines_unordered_at: Time(0),
             gateways: None,
             uses_small_chunks: false,
             corrupt_next_send: false,
@@ -72,7 +72,6 @@ impl Environment {
         Pid(self.processes_started)
     }
 
-    /// Schedules `event` at the delay `after` from now.
     pub(super) fn schedule_in(&mut self, after: Micros, event: Event) {
         self.schedule.push(self.now + after, event);
     }
@@ -84,7 +83,6 @@ impl Environment {
         }
     }
 
-    /// Sends from one end of a connection.
     pub(super) fn send(&mut self, wire: WireId, from: Side, packet: Packet) {
         self.trace.hash_bytes(packet.bytes());
         self.network.send(self.now, wire, from, packet);
@@ -109,20 +107,17 @@ impl Environment {
         }
     }
 
-    /// Ends a connection from one end.
     pub(super) fn close(&mut self, wire: WireId, side: Side) {
         self.network.close(self.now, wire, side);
     }
 
-    /// Begins a connection.
     pub(super) fn open(&mut self, from: NodeId, address: &str) -> WireId {
         let (to, port) = Port::resolve(address).unwrap_or_else(|| panic!("no address: {address}"));
         self.network.open(self.now, from, to, port)
     }
 
-    /// Sends a message to another core of the same process.
-    pub(super) fn post(&mut self, to: CoreAddress, letter: Queued) {
-        self.schedule_in(self.mesh_delay, Event::CoreMessage(to, Box::new(letter)));
+    pub(super) fn post(&mut self, to: CoreAddress, letter: InboxItem) {
+        self.schedule_in(self.cross_core_delay, Event::CoreMessage(to, Box::new(letter)));
     }
 }
 
@@ -131,7 +126,7 @@ pub(super) fn flip_bit(bytes: &mut [u8], random: &mut fastrand::Rng) {
 }
 
 /// Returns the reactor's ID for a simulated connection.
-pub(super) fn token(wire: WireId) -> ConnectionId {
+pub(super) fn socket_id(wire: WireId) -> ConnectionId {
     ConnectionId(wire.0)
 }
 

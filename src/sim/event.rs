@@ -3,7 +3,7 @@
 use sunstar_base::{CoreId, NodeId, Time};
 
 use super::faults::Fault;
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::network::Route;
 
 /// A scheduled event. Packet arrivals are scheduled separately, by the network.
@@ -12,24 +12,35 @@ pub(super) enum Event {
     /// A core runs one event-loop turn, if its process is still alive.
     RunCore(CoreAddress),
     /// A message from another core of the same process arrives.
-    CoreMessage(CoreAddress, Box<Queued>),
+    CoreMessage(CoreAddress, Box<InboxItem>),
     /// A process's periodic timer fires.
-    Tick { node: NodeId, process_id: Pid },
+    Tick {
+        node: NodeId,
+        process_id: Pid,
+    },
     /// A disk operation completes. Ignored if the disk's deadline has changed.
-    DiskCompletion { node: NodeId, at: Time },
+    DiskCompletion {
+        node: NodeId,
+        at: Time,
+    },
     /// A client's timer fires. Ignored if the client has reset it.
-    Timer { client: u64, at: Time },
+    Timer {
+        client: u64,
+        at: Time,
+    },
     /// A node's process is started, if none runs.
-    StartNode { node: NodeId },
-    /// A process that was told to stop ends, if it still runs.
-    StopNode { node: NodeId, process_id: Pid },
+    StartNode {
+        node: NodeId,
+    },
+    /// A process that is shutting down exits, if it is still running.
+    StopNode {
+        node: NodeId,
+        process_id: Pid,
+    },
     /// Flapping links are cut again.
     CutLinks(Vec<Route>),
-    /// A fault is injected.
     InjectFault(Fault),
-    /// An injected fault ends.
     EndFault(FaultEnd),
-    /// The repair of nodes with damaged disks is checked and advanced.
     CheckRepairs,
     /// The simulated operator retries pending shard map changes.
     PollMapAdmin,
@@ -40,21 +51,15 @@ pub(super) enum Event {
 /// The action that ends a fault.
 #[derive(Clone, Debug)]
 pub(super) enum FaultEnd {
-    /// Restores these network links.
     RestoreLinks(Vec<Route>),
     /// Restores these links, and then cuts them again this many times.
     Flap(Vec<Route>, u32),
-    /// Resumes a paused process.
-    Resume(NodeId, Pid),
-    /// Restores normal network latency and loss.
+    ResumeProcess(NodeId, Pid),
     NormalNetwork,
-    /// Gives a full disk free space again.
     FreeDiskSpace(NodeId),
-    /// Resumes a stalled disk.
     ResumeDisk(NodeId),
     /// Lets a node's cores forward client commands to each other again.
     UnblockCoreQueues(NodeId),
-    /// Restores a slow disk's speed.
     RestoreDiskSpeed(NodeId),
 }
 
@@ -62,7 +67,6 @@ pub(super) enum FaultEnd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pid(pub(super) u64);
 
-/// A core of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CoreAddress {
     pub(super) node: NodeId,

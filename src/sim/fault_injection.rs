@@ -9,34 +9,29 @@ use super::clock::ACCURATE_RATE;
 use super::disk::WriteFault;
 use super::event::{Event, FaultEnd, Pid};
 use super::fault_mix::period;
-use super::faults::{Counts, Fault};
-use super::inbox::Queued;
+use super::faults::{Fault, FaultCounts};
+use super::inbox::InboxItem;
 use super::network::PacketFaults;
-use super::network_conditions::Quality;
+use super::network_conditions::LinkQuality;
 use super::node::{Membership, Node};
 use super::process::Process;
 use super::world::World;
 
-/// The range of a crashed process's downtime.
-const DOWNTIME: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(4));
+const CRASH_DOWNTIME: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(4));
 /// The delay before a process restarts once faults have stopped.
-const QUICK_RESTART: Micros = Micros::from_millis(50);
-/// The range of a process pause's duration.
+const QUICK_RESTART_DELAY: Micros = Micros::from_millis(50);
 const PAUSE_DURATION: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(6));
-/// The range of a core stall's duration.
 const STALL_DURATION: (Micros, Micros) = (Micros(100), Micros::from_millis(500));
 /// The range of the time that a stopping process gets to hand over its leaderships.
 const SHUTDOWN_GRACE: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
-/// The range of the time for which a disk is full, slow or stalled.
 const DISK_FAULT_DURATION: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(8));
-/// How far a clock jumps.
-const CLOCK_JUMP: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(20));
+const CLOCK_JUMP_RANGE: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(20));
 
 /// How long machines are suspended: just over the one-hour idle timeout of sessions.
 const SUSPEND_DURATION: Micros = Micros::from_secs(3_700);
 
 /// The faults of a run with constant shard map changes, each with its mean interval.
-const MAP_CHURN: &[(Fault, Micros)] = &[
+const MAP_CHURN_FAULTS: &[(Fault, Micros)] = &[
     (Fault::Move, Micros::from_millis(500)),
     (Fault::Join, Micros::from_secs(4)),
     (Fault::Leave, Micros::from_secs(5)),
@@ -71,7 +66,9 @@ impl World {
         for &fault in Fault::ALL {
             self.fault_mix.disable(fault);
         }
-        for &(fault, every) in MAP_CHURN.iter().filter(|(it, _)| !without.contains(it.name())) {
+        for &(fault, every) in
+            MAP_CHURN_FAULTS.iter().filter(|(it, _)| !without.contains(it.name()))
+        {
             self.enable_fault(fault, every);
         }
     }
@@ -110,12 +107,12 @@ impl World {
         }
         if node.process.as_ref().is_none_or(Process::will_exit) {
             node.kill(env);
-            self.restart_in(QUICK_RESTART, id);
+            self.restart_in(QUICK_RESTART_DELAY, id);
         }
     }
 
     /// How often each fault happened so far.
-    pub fn faults(&self) -> Counts {
+    pub fn fault_totals(&self) -> FaultCounts {
         let mut tally = self.fault_counts.clone();
         let PacketFaults { resent, lost, duplicated, reordered, stalled } =
             self.env.network.packet_faults;
@@ -173,7 +170,7 @@ impl World {
         node.clock.set_wall(env.now, ahead);
         let offset = node.clock.wall_offset();
         if let Some(process) = &mut node.process {
-            process.broadcast(env, || Queued::Input(Input::WallClockChanged { offset }));
+            process.broadcast(env, || InboxItem::Input(Input::WallClockChanged { offset }));
         }
     }
 
@@ -182,11 +179,11 @@ impl World {
         self.env.trace.log(self.env.now, || format!("{id} is down: {fault}"));
         self.fault_counts.increment(fault);
         if self.fault_mix.is_active {
-            let down = period(self.fault_mix.random(fault), DOWNTIME);
+            let down = period(self.fault_mix.rng_for(fault), CRASH_DOWNTIME);
             self.restart_in(down, id);
         } else if fault == Fault::WriteError {
             // This write error was queued before the faults stopped, so the node still needs a restart.
-            self.restart_in(QUICK_RESTART, id);
+            self.restart_in(QUICK_RESTART_DELAY, id);
         }
     }
 
@@ -212,8 +209,12 @@ impl World {
             }
             Fault::Break => self.break_random_connection(id),
             Fault::BadWeather => self.degrade_network(),
-            Fault::ClockRate | Fault::ClockJump | Fault::ClockSet => self.clock_fault(fault, id),
-            Fault::DiskFull | Fault::DiskSlow | Fault::DiskHeld => self.disk_fault(fault, id),
+            Fault::ClockRate | Fault::ClockJump | Fault::ClockSet => {
+                self.inject_clock_fault(fault, id)
+            }
+            Fault::DiskFull | Fault::DiskSlow | Fault::DiskHeld => {
+                self.inject_disk_fault(fault, id)
+            }
             Fault::WriteError => self.inject_write_error(id),
             Fault::Transfer | Fault::Reconfigure => self.change_random_group(fault, id),
             Fault::Join | Fault::Leave | Fault::Move | Fault::AddNode | Fault::Drain => {
@@ -240,7 +241,7 @@ impl World {
                 }
             }
             FaultEnd::Flap(ways, left) => self.flap_links(ways, left),
-            FaultEnd::Resume(id, life) => self.resume(id, Some(life)),
+            FaultEnd::ResumeProcess(id, life) => self.resume(id, Some(life)),
             FaultEnd::NormalNetwork => self.env.network.conditions = self.shape.network,
             FaultEnd::FreeDiskSpace(id) => self.node_mut(id).disk.set_full(false),
             FaultEnd::ResumeDisk(id) => {
@@ -273,7 +274,7 @@ impl World {
 
     /// Crashes a node's process, either at once or after a few more I/O actions.
     fn crash_soon(&mut self, id: NodeId) {
-        let random = self.fault_mix.random(Fault::Crash);
+        let random = self.fault_mix.rng_for(Fault::Crash);
         let after = random.u32(0..40);
         if random.u32(0..4) == 0 {
             return self.kill(id);
@@ -284,16 +285,15 @@ impl World {
     }
 
     fn pause(&mut self, id: NodeId) {
-        let long = period(self.fault_mix.random(Fault::Pause), PAUSE_DURATION);
+        let long = period(self.fault_mix.rng_for(Fault::Pause), PAUSE_DURATION);
         self.pause_for(id, long);
     }
 
-    /// Pauses a node's process for the duration `long`.
     pub(super) fn pause_for(&mut self, id: NodeId, long: Micros) {
         if let Some(life) = self.node_mut(id).pause() {
             self.fault_counts.increment(Fault::Pause);
             self.env.trace.log(self.env.now, || format!("{id} stands still for {long}"));
-            self.env.schedule_in(long, Event::EndFault(FaultEnd::Resume(id, life)));
+            self.env.schedule_in(long, Event::EndFault(FaultEnd::ResumeProcess(id, life)));
         }
     }
 
@@ -307,7 +307,7 @@ impl World {
     }
 
     fn stall_core(&mut self, id: NodeId) {
-        let random = self.fault_mix.random(Fault::Stall);
+        let random = self.fault_mix.rng_for(Fault::Stall);
         let (long, core) = (period(random, STALL_DURATION), random.u16(..));
         let until = self.env.now + long;
         let Some(process) = &mut self.node_mut(id).process else { return };
@@ -318,12 +318,12 @@ impl World {
 
     /// Starts a graceful shutdown of a node's process, and schedules its exit.
     fn stop_gracefully(&mut self, id: NodeId) {
-        let long = period(self.fault_mix.random(Fault::Stop), SHUTDOWN_GRACE);
+        let long = period(self.fault_mix.rng_for(Fault::Stop), SHUTDOWN_GRACE);
         let Self { nodes, env, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         let Some(process) = &mut node.process else { return };
         for core in (0..process.core_count()).map(CoreId) {
-            process.push(env, core, Queued::Input(Input::HandOverLeadership));
+            process.push(env, core, InboxItem::Input(Input::HandOverLeadership));
         }
         env.trace.log(env.now, || format!("{id} is to stop in {long}"));
         process.begin_shutdown();
@@ -333,7 +333,7 @@ impl World {
     }
 
     fn block_core_forwarding(&mut self, id: NodeId) {
-        let long = period(self.fault_mix.random(Fault::MeshFull), DISK_FAULT_DURATION);
+        let long = period(self.fault_mix.rng_for(Fault::MeshFull), DISK_FAULT_DURATION);
         if self.nodes[&id].core_count() > 1 {
             self.fault_counts.increment(Fault::MeshFull);
             self.set_core_queues_full(id, true);
@@ -348,17 +348,17 @@ impl World {
     }
 
     fn degrade_network(&mut self) {
-        let random = self.fault_mix.random(Fault::BadWeather);
+        let random = self.fault_mix.rng_for(Fault::BadWeather);
         let long = period(random, (Micros::from_millis(100), Micros::from_secs(8)));
-        self.env.network.conditions = Quality::degraded(random);
+        self.env.network.conditions = LinkQuality::degraded(random);
         self.fault_counts.increment(Fault::BadWeather);
         self.env.schedule_in(long, Event::EndFault(FaultEnd::NormalNetwork));
     }
 
-    fn clock_fault(&mut self, fault: Fault, id: NodeId) {
+    fn inject_clock_fault(&mut self, fault: Fault, id: NodeId) {
         let runs = self.node_mut(id).process.is_some();
         let leases = self.shape.lease.is_some();
-        let random = self.fault_mix.random(fault);
+        let random = self.fault_mix.rng_for(fault);
         match fault {
             Fault::ClockRate if leases && runs => {}
             Fault::ClockRate => {
@@ -366,7 +366,7 @@ impl World {
                 self.set_clock_rate(id, rate);
             }
             Fault::ClockJump => {
-                let by = period(random, CLOCK_JUMP);
+                let by = period(random, CLOCK_JUMP_RANGE);
                 self.jump_clock(id, by);
             }
             _ => {
@@ -376,8 +376,8 @@ impl World {
         }
     }
 
-    fn disk_fault(&mut self, fault: Fault, id: NodeId) {
-        let random = self.fault_mix.random(fault);
+    fn inject_disk_fault(&mut self, fault: Fault, id: NodeId) {
+        let random = self.fault_mix.rng_for(fault);
         let (long, slowness) = (period(random, DISK_FAULT_DURATION), 1 << random.u32(1..7));
         let disk = &mut self.node_mut(id).disk;
         let relief = match fault {
@@ -401,7 +401,7 @@ impl World {
 
     /// Makes the next log write of a random core fail.
     fn inject_write_error(&mut self, id: NodeId) {
-        let core = self.fault_mix.random(Fault::WriteError).u16(..);
+        let core = self.fault_mix.rng_for(Fault::WriteError).u16(..);
         let node = self.node_mut(id);
         let Some(process) = &node.process else { return };
         node.disk.fail_write(CoreId(core % process.core_count()), WriteFault::Failed);
@@ -409,7 +409,7 @@ impl World {
 
     fn pick_target_node(&mut self, fault: Fault) -> NodeId {
         let (members, movers) = (self.members(), self.migration_leaders());
-        let random = self.fault_mix.random(fault);
+        let random = self.fault_mix.rng_for(fault);
         let among = if random.bool() && !movers.is_empty() { movers } else { members };
         random.choice(among).expect("a cluster has members")
     }
@@ -435,7 +435,7 @@ impl World {
     pub(super) fn finish_shutdown(&mut self, id: NodeId) {
         let Self { nodes, env, .. } = self;
         nodes.get_mut(&id).expect("a node of the cluster").kill(env);
-        let down = period(self.fault_mix.random(Fault::Stop), DOWNTIME);
+        let down = period(self.fault_mix.rng_for(Fault::Stop), CRASH_DOWNTIME);
         self.restart_in(down, id);
     }
 }

@@ -9,20 +9,18 @@
 use sunstar_base::Micros;
 
 use super::faults::Fault;
-use super::shape::Shape;
+use super::shape::Spec;
 
-/// The enabled kinds of random faults and their rates.
 #[derive(Debug)]
 pub(super) struct FaultMix {
     /// The settings of each kind, indexed by `Fault as usize`.
-    kinds: Vec<Source>,
-    /// Whether faults are currently being injected.
+    kinds: Vec<FaultSource>,
     pub(super) is_active: bool,
 }
 
 /// The rate and random generator of one kind of fault.
 #[derive(Debug)]
-struct Source {
+struct FaultSource {
     /// The mean time between two faults, or `None` if the kind is disabled.
     interval: Option<Micros>,
     random: fastrand::Rng,
@@ -69,7 +67,6 @@ const FAULT_INTERVALS: &[(Fault, Micros)] = &[
     (Fault::Suspend, Micros::from_secs(8)),
 ];
 
-/// The faults that destroy durable data.
 pub(super) const DATA_LOSS_FAULTS: &[Fault] = &[
     Fault::BitRot,
     Fault::SectorUnreadable,
@@ -80,14 +77,13 @@ pub(super) const DATA_LOSS_FAULTS: &[Fault] = &[
 ];
 
 /// The faults that change the shard map. Each moves thousands of slots, and makes a run ten times slower.
-const MAP_CHANGES: &[Fault] =
+const MAP_CHANGE_FAULTS: &[Fault] =
     &[Fault::Join, Fault::Leave, Fault::Move, Fault::AddNode, Fault::Drain];
 
-/// The odds that a run has shard map changes.
 const MAP_CHANGES_ONE_IN: u32 = 4;
 
 /// Mutually exclusive sets of faults: a run uses at most one row.
-const EXCLUSIVE_SETS: &[&[Fault]] = &[
+const EXCLUSIVE_FAULT_SETS: &[&[Fault]] = &[
     DATA_LOSS_FAULTS,
     &[Fault::Reconfigure, Fault::Join, Fault::AddNode, Fault::Drain],
     &[Fault::Join, Fault::AddNode, Fault::Drain],
@@ -95,9 +91,11 @@ const EXCLUSIVE_SETS: &[&[Fault]] = &[
 
 impl FaultMix {
     /// Randomly selects a run's kinds of faults and their rates.
-    pub(super) fn new(shape: &Shape, mut random: fastrand::Rng) -> Self {
-        let mut kinds: Vec<Source> =
-            Fault::ALL.iter().map(|_| Source { interval: None, random: random.fork() }).collect();
+    pub(super) fn new(shape: &Spec, mut random: fastrand::Rng) -> Self {
+        let mut kinds: Vec<FaultSource> = Fault::ALL
+            .iter()
+            .map(|_| FaultSource { interval: None, random: random.fork() })
+            .collect();
         for &(fault, every) in FAULT_INTERVALS {
             let rarely = 1 << random.u32(0..5);
             let chosen = random.bool();
@@ -109,13 +107,13 @@ impl FaultMix {
         }
         let mut swarm = Self { kinds, is_active: false };
         if random.u32(0..MAP_CHANGES_ONE_IN) > 0 {
-            for &fault in MAP_CHANGES {
+            for &fault in MAP_CHANGE_FAULTS {
                 swarm.disable(fault);
             }
         }
         // Disk damage is limited by the members in the map, so it must not be combined with membership changes.
-        let mine = EXCLUSIVE_SETS[random.usize(0..EXCLUSIVE_SETS.len())];
-        for &fault in EXCLUSIVE_SETS.concat().iter().filter(|fault| !mine.contains(fault)) {
+        let mine = EXCLUSIVE_FAULT_SETS[random.usize(0..EXCLUSIVE_FAULT_SETS.len())];
+        for &fault in EXCLUSIVE_FAULT_SETS.concat().iter().filter(|fault| !mine.contains(fault)) {
             swarm.disable(fault);
         }
         swarm
@@ -129,20 +127,18 @@ impl FaultMix {
         self.kinds[fault as usize].interval.is_some()
     }
 
-    /// Enables `fault` with a mean interval of `every`.
     pub(super) fn enable(&mut self, fault: Fault, every: Micros) {
         self.kinds[fault as usize].interval = Some(every);
     }
 
     /// How long until the next fault of this kind, if there is one.
     pub(super) fn next_delay(&mut self, fault: Fault) -> Option<Micros> {
-        let Source { interval, random } = &mut self.kinds[fault as usize];
+        let FaultSource { interval, random } = &mut self.kinds[fault as usize];
         let interval = interval.filter(|_| self.is_active)?;
         Some(Micros(random.u64(1..=2 * interval.0)))
     }
 
-    /// Returns the random generator dedicated to `fault`.
-    pub(super) fn random(&mut self, fault: Fault) -> &mut fastrand::Rng {
+    pub(super) fn rng_for(&mut self, fault: Fault) -> &mut fastrand::Rng {
         &mut self.kinds[fault as usize].random
     }
 }

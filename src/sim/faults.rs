@@ -64,13 +64,13 @@ faults! {
     Reconfigure = "reconfigure",
     /// An administrator adds groups.
     Join = "join",
-    /// An administrator has a group give up its slots.
+    /// An administrator moves all slots off a group.
     Leave = "leave",
     /// An administrator moves slots.
     Move = "move",
     /// An administrator adds a node.
     AddNode = "add-node",
-    /// An administrator has a node give up its replicas.
+    /// An administrator drains a node of its replicas.
     Drain = "drain",
     /// An administrator lets a draining node hold replicas again.
     Undrain = "undrain",
@@ -88,7 +88,7 @@ faults! {
     DiskHeld = "disk-held",
     /// A log write fails.
     WriteError = "write-error",
-    /// A node is started with another number of cores.
+    /// A node is restarted with a different number of cores.
     CoresChange = "cores-change",
     /// A bit changes on a disk.
     BitRot = "bit-rot",
@@ -118,7 +118,7 @@ faults! {
     BatchOvertaken = "batch-overtaken",
     /// A packet was held up by a partition.
     PacketStalled = "packet-stalled",
-    /// A bit changes in what a client sends.
+    /// A bit is flipped in the bytes that a client sends.
     FlippedBit = "flipped-bit",
     /// All machines are suspended for longer than an idle session lasts.
     Suspend = "suspend",
@@ -126,7 +126,7 @@ faults! {
     SessionsFull = "sessions-full",
     /// A majority of the nodes is lost, and an operator runs `recover-quorum`.
     QuorumLost = "quorum-lost",
-    /// A group is lost for good.
+    /// A group is permanently lost.
     GroupLost = "group-lost",
 }
 
@@ -155,11 +155,11 @@ impl Fault {
 
 /// The number of occurrences of each kind of fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Counts {
+pub struct FaultCounts {
     counts: Vec<u64>,
 }
 
-impl Counts {
+impl FaultCounts {
     pub(super) fn increment(&mut self, fault: Fault) {
         self.add(fault, 1);
     }
@@ -184,7 +184,7 @@ impl Counts {
     }
 }
 
-impl Default for Counts {
+impl Default for FaultCounts {
     fn default() -> Self {
         Self { counts: vec![0; Fault::ALL.len()] }
     }
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn faults_are_counted_by_kind_and_have_unique_names() {
-        let mut tally = Counts::default();
+        let mut tally = FaultCounts::default();
         tally.increment(Fault::Crash);
         tally.add(Fault::Break, 3);
         assert_eq!((tally.get(Fault::Crash), tally.get(Fault::Break), tally.total()), (1, 3, 4));

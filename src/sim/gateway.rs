@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-use sunstar_acl::{Acl, Policy};
+use sunstar_acl::{Acl, LoginPolicy};
 use sunstar_base::{CoreId, Freshness, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, ReactorConfig};
@@ -14,7 +14,7 @@ use sunstar_resp::{
 use sunstar_wire::pubsub::ToGateway;
 
 use super::environment::wire_of;
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::network::WireId;
 use super::packet::Port;
 use super::process::{Core, Process};
@@ -25,15 +25,15 @@ use super::turn::IoContext;
 pub(super) const ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), Port::Redis as u16);
 
-/// The request size above which small-chunk runs split a request. Scripts often exceed it; blocking waits never do.
+/// The size above which requests are split, in runs with small chunks. Scripts often exceed it; blocking waits never do.
 const UNCHUNKED_BYTES_MAX: usize = 200;
 const CHUNK_BYTES_MIN: usize = 64;
 
 /// The gateway settings shared by all nodes of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GatewayConfig {
-    /// See [`Settings::forward`].
-    pub(super) forward: bool,
+    /// See [`Settings::proxies`].
+    pub(super) forwards: bool,
     /// See [`Settings::timeout`].
     pub(super) timeout: Micros,
 }
@@ -53,12 +53,12 @@ impl GatewayConfig {
             smp,
             client_address: Port::Client.address(host),
             listeners: vec![ADDRESS],
-            forward: self.forward,
+            proxies: self.forwards,
             timeout: self.timeout,
             seed,
             started_at: now,
             wall_offset,
-            memory: config.memory_max,
+            memory_max: config.memory_max,
             process_id: 1,
             run_id: format!("{wall_offset:040x}"),
             directory: String::new(),
@@ -77,7 +77,7 @@ impl Process {
     pub(super) fn pass_to_gateway(&mut self, core: CoreId, message: ToGateway, now: Time) {
         let own = self.core(core);
         if let Some(transport) = &mut own.transport {
-            transport.gateway.on_broker(message, now);
+            transport.gateway.on_broker_message(message, now);
         } else if let Some(answer) = message.empty_response() {
             own.step(now, Input::PubSub(answer));
         }
@@ -87,7 +87,7 @@ impl Process {
     pub(super) fn pump_gateway(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
         let now = reach.now;
         if self.core(core).transport.as_ref().is_some_and(|it| !it.gateway.orders_pipelines()) {
-            reach.env.unordered_at = now;
+            reach.env.pipelines_unordered_at = now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
             let version = reactor.cluster_version().max(reactor.imminent_version(now));
@@ -102,11 +102,13 @@ impl Process {
             && let Some(output) = transport.poll(now, &NodeStats::default)
         {
             match output {
-                TransportOutput::Gateway(output) => self.perform_for_gateway(core, reach, output),
-                TransportOutput::Local(connection) => {
+                TransportOutput::Gateway(output) => {
+                    self.perform_gateway_output(core, reach, output)
+                }
+                TransportOutput::ToLocalReactor(connection) => {
                     let Core { transport, reactor, has_input, .. } = self.core(core);
                     *has_input = true;
-                    transport.as_mut().expect("it was polled").lend_frames(connection, |frame| {
+                    transport.as_mut().expect("it was polled").visit_frames(connection, |frame| {
                         reactor.step(now, Input::ClientFrame { connection, frame });
                     });
                 }
@@ -121,7 +123,7 @@ impl Process {
                     reach.env.maybe_delay_commit(wire, &bytes);
                     self.send_bytes(reach.env, wire, &bytes);
                 }
-                TransportOutput::HangUp(wire) => _ = self.drop_socket(reach.env, wire),
+                TransportOutput::CloseRemote(wire) => _ = self.drop_socket(reach.env, wire),
             }
         }
         if let Some(transport) = &self.core(core).transport {
@@ -129,7 +131,7 @@ impl Process {
         }
     }
 
-    fn perform_for_gateway(&mut self, core: CoreId, reach: &mut IoContext<'_>, output: Output) {
+    fn perform_gateway_output(&mut self, core: CoreId, reach: &mut IoContext<'_>, output: Output) {
         match output {
             Output::Send { connection, bytes } => {
                 self.send_bytes(reach.env, wire_of(connection), &bytes);
@@ -138,12 +140,14 @@ impl Process {
                 self.send_bytes(reach.env, wire_of(connection), &bytes);
                 self.core(core).transport().gateway.on_reply_written(connection);
             }
-            // A simulated socket takes all bytes at once, so none are left to wait for.
+            // Close immediately: a simulated socket accepts all writes at once, so no output is left to flush.
             Output::Close { connection } | Output::Disconnect { connection, .. } => {
                 self.close(core, reach, wire_of(connection));
             }
             Output::ToCore { core: to, message } => {
-                reach.env.post(self.address(CoreId(to)), Queued::Gateway(core, Box::new(message)));
+                reach
+                    .env
+                    .post(self.address(CoreId(to)), InboxItem::Gateway(core, Box::new(message)));
             }
             Output::PauseKeyRemoval { until } => {
                 self.core(core).step(reach.now, Input::ClientsPaused { until });
@@ -153,14 +157,14 @@ impl Process {
             }
             Output::PubSub(message) => self.core(core).step(reach.now, Input::PubSub(message)),
             // These outputs only bound socket memory, which is not simulated.
-            Output::Pause { .. }
-            | Output::Resume { .. }
-            | Output::Memory { .. }
+            Output::PauseReading { .. }
+            | Output::ResumeReading { .. }
+            | Output::ClientMemory { .. }
             | Output::PurgeMemory => {}
             Output::EditUsers { .. } | Output::ExportRdb { .. } => {
                 unreachable!("no simulated client administers")
             }
-            Output::Native(action) => unreachable!("the transport routes {action:?} itself"),
+            Output::ClientIo(action) => unreachable!("the transport routes {action:?} itself"),
         }
     }
 
@@ -168,7 +172,7 @@ impl Process {
     pub(super) fn tick_gateway(&mut self, core: CoreId, reach: &IoContext<'_>) {
         let is_leaving = self.is_shutting_down;
         let own = self.core(core);
-        let view = own.newer_view();
+        let view = own.updated_cluster_view();
         let Some(Transport { gateway, .. }) = &mut own.transport else { return };
         if let Some(view) = view {
             gateway.update_view(view);
@@ -197,14 +201,14 @@ impl Core {
     /// Passes the user table's freshness to the gateway. A stale table blocks commands, which must not hurt availability.
     pub(super) fn set_users_freshness(&mut self, freshness: Freshness) {
         if let Some(transport) = &mut self.transport {
-            transport.gateway.set_guard(&Rc::new(Acl::new(Policy::default(), freshness).into()));
+            transport.gateway.set_acl(&Rc::new(Acl::new(LoginPolicy::default(), freshness).into()));
         }
     }
 
     /// Returns the gateway's new cluster view if it has changed. Building one at every tick would be too slow.
-    fn newer_view(&mut self) -> Option<View> {
-        let has_rested =
-            self.view_checked_turn.replace(self.turns) == Some(self.turns) && !self.has_input;
+    fn updated_cluster_view(&mut self) -> Option<View> {
+        let has_rested = self.view_checked_turn.replace(self.turn_count) == Some(self.turn_count)
+            && !self.has_input;
         let old = self.transport.as_ref()?.gateway.view();
         let (map, peers) = (self.peering.map(), self.peering.nodes());
         let leaders = map

@@ -46,7 +46,7 @@ impl BandwidthLimit {
         Self { bytes_per_us: Some(bytes_per_us), free_at: Time(0) }
     }
 
-    /// Queues bytes, and returns when they will have passed.
+    /// Queues bytes, and returns the time at which their transfer completes.
     pub(super) fn enqueue(&mut self, now: Time, bytes: usize) -> Time {
         let Some(speed) = self.bytes_per_us else { return now };
         self.free_at = self.free_at.max(now) + Micros((bytes as u64).div_ceil(speed));
@@ -65,12 +65,12 @@ pub(super) struct InputMeter {
     /// The data snapshots of which a chunk has arrived, by group, sender and transfer ID.
     pub(super) snapshots: VecSet<(GroupId, NodeId, u64)>,
     /// The CPU time of the current event-loop turn so far.
-    pub(super) turn_time: Micros,
+    pub(super) turn_cpu_time: Micros,
 }
 
 impl InputMeter {
     pub(super) fn new(hardware: Hardware) -> Self {
-        Self { hardware, messages: 0, bytes: 0, snapshots: VecSet::new(), turn_time: Micros(0) }
+        Self { hardware, messages: 0, bytes: 0, snapshots: VecSet::new(), turn_cpu_time: Micros(0) }
     }
 
     pub(super) fn record(&mut self, input: &Input<'_>) {
@@ -81,7 +81,7 @@ impl InputMeter {
             _ => return,
         };
         let Hardware { time_per_message, core_bytes_per_us, .. } = self.hardware;
-        self.turn_time.0 += messages * time_per_message.0 + bytes as u64 / core_bytes_per_us;
+        self.turn_cpu_time.0 += messages * time_per_message.0 + bytes as u64 / core_bytes_per_us;
     }
 
     /// Counts a batch of peer messages, and returns their number.

@@ -10,10 +10,9 @@ use super::network::WireId;
 
 /// An input that waits for a core's next event-loop turn.
 #[derive(Debug)]
-pub(super) enum Queued {
+pub(super) enum InboxItem {
     /// An input that is passed to the reactor unchanged.
     Input(Input<'static>),
-    /// A completed disk operation.
     Disk(Output),
     /// An update about other nodes, broadcast by core 0.
     PeerUpdate(PeerEvent),
@@ -21,6 +20,6 @@ pub(super) enum Queued {
     Gateway(CoreId, Box<Message>),
     /// A socket that is handed over to this core.
     Socket(WireId),
-    /// Something has arrived on a socket.
+    /// A socket has input to read.
     Readable(WireId),
 }

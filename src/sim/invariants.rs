@@ -19,14 +19,11 @@ use super::owners::SlotOwners;
 /// The observed history of all replicas, against which the invariants are checked.
 #[derive(Debug, Default)]
 pub(super) struct Invariants {
-    /// The leader of each group in each term.
     leaders: BTreeMap<(GroupId, Term), NodeId>,
     /// The state hash after each entry, with the first node that applied the entry.
     state_hashes: BTreeMap<(GroupId, Index), (u64, NodeId)>,
-    /// The last observed progress of each replica.
-    progress: VecMap<(NodeId, GroupId), ReplicaProgress>,
-    /// The group that serves each slot.
-    pub(super) owners: SlotOwners,
+    replica_progress: VecMap<(NodeId, GroupId), ReplicaProgress>,
+    pub(super) slot_owners: SlotOwners,
     /// Each group's last entry whose results clients may have seen. A partly applied entry can already have replied.
     pub(super) visible_index: VecMap<GroupId, Index>,
     /// The groups with migrating slots, by their leader.
@@ -53,7 +50,7 @@ impl Invariants {
             if self.observe_replica(out, node.id, process.id, &replica) {
                 let served = core.reactor.served_slots(replica.group);
                 let served = served.expect("a group of this core");
-                self.owners.observe(out.now, replica.group, replica.applied_index, served);
+                self.slot_owners.observe(out.now, replica.group, replica.applied_index, served);
             }
             let begun = self.visible_index.entry(replica.group).or_default();
             *begun = (*begun).max(Index(replica.applied_index.0 + replica.unapplied.min(1)));
@@ -61,7 +58,6 @@ impl Invariants {
         }
     }
 
-    /// Returns the most recent leader of `group`.
     pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let mut terms = self.leaders.range((group, Term(0))..=(group, Term(u64::MAX)));
         terms.next_back().map(|(_, &leader)| leader)
@@ -101,7 +97,7 @@ impl Invariants {
             assert_eq!(first, id, "two leaders of {group} in {term}");
         }
         let seen = ReplicaProgress { process_id, term, commit_index, applied_index };
-        let before = self.progress.insert((id, group), seen);
+        let before = self.replica_progress.insert((id, group), seen);
         if before == Some(seen) {
             return false;
         }

@@ -19,20 +19,17 @@ use super::faults::Fault;
 use super::network::Route;
 use super::world::World;
 
-/// The longest that a slot may be served by no group.
 const SLOT_DOWNTIME_MAX: Micros = Micros::from_secs(5);
 
 /// The time that the cluster gets to form before slots move.
-pub(super) const WARM_UP: Micros = Micros::from_secs(3);
+pub(super) const WARM_UP_TIME: Micros = Micros::from_secs(3);
 
 /// The time between two clock or process faults in µs; long enough for the previous fault to end.
 const FAULT_INTERVAL_MICROS: std::ops::Range<u64> = 3_500_000..5_000_000;
 
-/// How long a process is down or paused.
-const DOWNTIME: (Micros, Micros) = (Micros::from_millis(5), Micros::from_millis(1_500));
+const PROCESS_DOWNTIME: (Micros, Micros) = (Micros::from_millis(5), Micros::from_millis(1_500));
 
-/// The range of an injected wall-clock error.
-const CLOCK_ERROR: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs(3 * 86_400));
+const CLOCK_ERROR_RANGE: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs(3 * 86_400));
 
 /// The number of moves of all even-numbered slots needed to overflow the shard master's history.
 const SCATTERED_MOVES: u32 = 6;
@@ -40,7 +37,7 @@ const SCATTERED_MOVES: u32 = 6;
 /// The kind of fault that persists throughout a lasting-fault run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Siege {
+pub enum FaultKind {
     /// A kind of lasting fault chosen by the seed.
     Any,
     /// Only the link between the leaders of a migration's source and destination group is down.
@@ -51,7 +48,7 @@ pub enum Siege {
     Disk,
     /// A group is cut off for hundreds of epochs, in a cluster of up to 20 nodes and 60 groups.
     Laggard,
-    /// Wall clocks are wrong and are corrected, while processes pause and start anew.
+    /// Wall clocks are set wrong and later corrected, while processes pause and restart.
     Clocks,
     /// The session table of a migration's destination group is full, until the sessions expire.
     Sessions,
@@ -61,7 +58,7 @@ pub enum Siege {
     Loss,
 }
 
-impl Siege {
+impl FaultKind {
     /// Resolves `Any` to a kind by `seed`. `Laggard` runs take twenty times as long, so they are the rarest.
     pub(super) fn resolve(self, seed: u64) -> Self {
         match (self, seed % 4) {
@@ -81,9 +78,9 @@ impl Siege {
 /// Keeps slots moving, and injects the lasting fault.
 #[derive(Debug)]
 pub(super) struct LastingFaultInjector {
-    kind: Siege,
+    kind: FaultKind,
     /// The slots that clients use.
-    slots: Vec<Slot>,
+    used_slots: Vec<Slot>,
     /// When the shard map changes stop.
     ends_at: Time,
     /// The time of the next slot move, and the slots of the previous one.
@@ -91,7 +88,7 @@ pub(super) struct LastingFaultInjector {
     last_moved: Vec<(u16, u16)>,
     /// The earliest time of the next fault, or `None` if no more follow.
     next_fault_at: Option<Time>,
-    /// The remaining number of moves of all even slots.
+    /// How many more times the injector will move all even-numbered slots.
     scattered_moves_left: u32,
     /// The offset of all correct wall clocks from their initial setting, in µs.
     clock_offset: i64,
@@ -105,9 +102,8 @@ pub(super) struct FaultTargets {
     short_of_memory: BTreeSet<NodeId>,
     disk_full: BTreeSet<NodeId>,
     /// The group whose session table is full, or is being filled.
-    sessions_full: Option<GroupId>,
-    /// The nodes that are partitioned from the rest.
-    isolated: BTreeSet<NodeId>,
+    group_with_full_sessions: Option<GroupId>,
+    isolated_nodes: BTreeSet<NodeId>,
     /// Slots that may be frozen for a migration to an isolated group, and so may stay unserved.
     stuck_slots: SlotSet,
 }
@@ -115,22 +111,22 @@ pub(super) struct FaultTargets {
 impl FaultTargets {
     /// Whether a node is on the majority side of the partition. The simulated operator uses only those nodes.
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
-        !self.isolated.contains(&node)
+        !self.isolated_nodes.contains(&node)
     }
 }
 
 impl LastingFaultInjector {
     pub(super) fn new(
-        kind: Siege,
-        slots: Vec<Slot>,
+        kind: FaultKind,
+        used_slots: Vec<Slot>,
         ends_at: Time,
         mut random: fastrand::Rng,
     ) -> Self {
-        let next_move_at = Time(WARM_UP.0);
+        let next_move_at = Time(WARM_UP_TIME.0);
         let next_fault_at = Some(next_move_at + Micros(random.u64(..2_000_000)));
         Self {
             kind,
-            slots,
+            used_slots,
             ends_at,
             next_move_at,
             last_moved: Vec::new(),
@@ -148,7 +144,7 @@ impl LastingFaultInjector {
             return;
         }
         if now >= self.next_move_at {
-            let pause_max = if self.kind == Siege::Laggard { 160_000 } else { 1_500_000 };
+            let pause_max = if self.kind == FaultKind::Laggard { 160_000 } else { 1_500_000 };
             // Sometimes start the next move while the slots of the previous one are still frozen.
             let pause_max = if self.random.u32(..3) == 0 { 10_000 } else { pause_max };
             self.next_move_at = now + Micros(self.random.u64(1_000..pause_max));
@@ -169,7 +165,7 @@ impl LastingFaultInjector {
         }
         if self.last_moved.is_empty() || self.random.u32(..3) > 0 {
             let mut around = |_| {
-                let first = self.slots[self.random.usize(..self.slots.len())].number();
+                let first = self.used_slots[self.random.usize(..self.used_slots.len())].number();
                 let more = if self.random.u32(..4) == 0 { self.random.u16(..60) } else { 0 };
                 (first, (first + more).min(SLOT_COUNT - 1))
             };
@@ -189,22 +185,24 @@ impl LastingFaultInjector {
     }
 
     fn inject(&mut self, world: &mut World) {
-        if self.kind == Siege::Clocks {
+        if self.kind == FaultKind::Clocks {
             self.next_fault_at = Some(world.now() + Micros(self.random.u64(FAULT_INTERVAL_MICROS)));
             return self.inject_clock_fault(world);
         }
-        if let Some(group) = world.targets.sessions_full {
+        if let Some(group) = world.fault_targets.group_with_full_sessions {
             let is_full = world.leak_sessions(group);
             world.fault_counts.add(Fault::SessionsFull, u64::from(is_full));
             self.next_fault_at = (!is_full).then_some(world.now() + Micros::from_millis(50));
             return;
         }
-        let Some((slot, giver, _)) = world.invariants.owners.unserved().next() else { return };
+        let Some((slot, giver, _)) = world.invariants.slot_owners.unserved_slots().next() else {
+            return;
+        };
         let map = world.env.map.clone();
         let members = |group| map.group(group).map(|info| info.members.clone()).unwrap_or_default();
         let taker = map.group_of(slot);
         match self.kind {
-            Siege::Link => {
+            FaultKind::Link => {
                 let leaders = [giver, taker].map(|group| world.invariants.leader_of(group));
                 let [Some(one), Some(other)] = leaders else { return };
                 if one == other {
@@ -212,18 +210,20 @@ impl LastingFaultInjector {
                 }
                 world.cut_links(Fault::Bridge, &[(one, other), (other, one)]);
             }
-            Siege::Sessions => return world.targets.sessions_full = Some(taker),
-            Siege::Quorum if world.lose_quorum() => {}
-            Siege::Quorum => return self.next_fault_at = Some(world.now() + SLOT_DOWNTIME_MAX),
-            Siege::Memory => {
+            FaultKind::Sessions => {
+                return world.fault_targets.group_with_full_sessions = Some(taker);
+            }
+            FaultKind::Quorum if world.lose_quorum() => {}
+            FaultKind::Quorum => return self.next_fault_at = Some(world.now() + SLOT_DOWNTIME_MAX),
+            FaultKind::Memory => {
                 for node in members(taker) {
-                    world.targets.short_of_memory.insert(node);
+                    world.fault_targets.short_of_memory.insert(node);
                     world.restart_with_memory(node, Some(1 << self.random.u32(4..16)));
                 }
             }
-            Siege::Disk => {
+            FaultKind::Disk => {
                 for node in members(taker).into_iter().skip(self.random.usize(..2)) {
-                    world.targets.disk_full.insert(node);
+                    world.fault_targets.disk_full.insert(node);
                     world.fault_counts.increment(Fault::DiskFull);
                     world.node_mut(node).disk.set_full(true);
                 }
@@ -235,7 +235,7 @@ impl LastingFaultInjector {
                     return;
                 }
                 world.isolate_nodes(nodes);
-                if self.kind == Siege::Loss {
+                if self.kind == FaultKind::Loss {
                     world.destroy_isolated_nodes();
                 } else if self.random.bool() {
                     self.scattered_moves_left = SCATTERED_MOVES;
@@ -249,8 +249,8 @@ impl LastingFaultInjector {
     fn inject_clock_fault(&mut self, world: &mut World) {
         let nodes = world.members();
         let node = nodes[self.random.usize(..nodes.len())];
-        let away = period(&mut self.random, DOWNTIME);
-        let ahead = period(&mut self.random, CLOCK_ERROR).0.cast_signed();
+        let away = period(&mut self.random, PROCESS_DOWNTIME);
+        let ahead = period(&mut self.random, CLOCK_ERROR_RANGE).0.cast_signed();
         let wrong = if self.random.bool() { ahead } else { -ahead };
         let what = self.random.u32(..7);
         if what < 2 {
@@ -288,11 +288,11 @@ impl LastingFaultInjector {
 impl World {
     /// Returns a slot that has been unserved for too long, with the group that last served it.
     pub(super) fn long_unserved_slot(&self) -> Option<(Slot, GroupId)> {
-        let mut unserved = self.invariants.owners.unserved();
+        let mut unserved = self.invariants.slot_owners.unserved_slots();
         let found = unserved.find(|&(slot, giver, since)| {
             since + SLOT_DOWNTIME_MAX < self.now()
                 && !self.is_group_isolated(giver)
-                && !self.targets.stuck_slots.contains(slot)
+                && !self.fault_targets.stuck_slots.contains(slot)
         });
         found.map(|(slot, giver, _)| (slot, giver))
     }
@@ -301,7 +301,7 @@ impl World {
     pub(super) fn unmigrated_slot(&self) -> Option<Slot> {
         Slot::all().find(|&slot| {
             let owner = self.map().group_of(slot);
-            let holder = self.invariants.owners.serving_group(slot);
+            let holder = self.invariants.slot_owners.serving_group(slot);
             holder
                 .is_some_and(|it| it != owner && !self.is_affected(it) && !self.is_affected(owner))
         })
@@ -309,40 +309,40 @@ impl World {
 
     /// Whether writes to `slot` must succeed despite the lasting fault.
     pub(super) fn must_serve(&self, slot: Slot) -> bool {
-        let holder = self.invariants.owners.serving_group(slot);
+        let holder = self.invariants.slot_owners.serving_group(slot);
         // The slot's owner must be reachable too, because it redirects clients to the current holder.
         holder.is_some_and(|it| !self.is_affected(it))
             && !self.is_group_isolated(self.map().group_of(slot))
     }
 
-    /// Whether a slot is out of reach because of a group that is cut off.
+    /// Whether a slot is unreachable because a partition isolates a group.
     pub(super) fn is_slot_unreachable(&self, slot: Slot) -> bool {
-        !self.targets.isolated.is_empty() && !self.must_serve(slot)
+        !self.fault_targets.isolated_nodes.is_empty() && !self.must_serve(slot)
     }
 
     /// Ends the effects of the lasting fault that `heal` does not undo.
     pub(super) fn end_lasting_fault(&mut self) {
-        if self.targets.sessions_full.is_some() {
+        if self.fault_targets.group_with_full_sessions.is_some() {
             self.suspend_all();
         }
-        for node in std::mem::take(&mut self.targets).short_of_memory {
+        for node in std::mem::take(&mut self.fault_targets).short_of_memory {
             self.restart_with_memory(node, None);
         }
     }
 
     fn is_affected(&self, group: GroupId) -> bool {
-        let FaultTargets { short_of_memory, disk_full, .. } = &self.targets;
+        let FaultTargets { short_of_memory, disk_full, .. } = &self.fault_targets;
         self.map().group(group).is_some_and(|info| {
             info.members.iter().any(|node| short_of_memory.contains(node))
                 || loses_quorum_without(info, disk_full)
         }) || self.is_group_isolated(group)
-            || self.targets.sessions_full == Some(group)
+            || self.fault_targets.group_with_full_sessions == Some(group)
     }
 
     fn is_group_isolated(&self, group: GroupId) -> bool {
         self.map()
             .group(group)
-            .is_some_and(|info| loses_quorum_without(info, &self.targets.isolated))
+            .is_some_and(|info| loses_quorum_without(info, &self.fault_targets.isolated_nodes))
     }
 
     fn isolate_nodes(&mut self, nodes: Vec<NodeId>) {
@@ -350,20 +350,22 @@ impl World {
         let ways =
             others.flat_map(|other| nodes.iter().flat_map(move |&it| [(it, other), (other, it)]));
         self.cut_links(Fault::Partition, &ways.collect::<Vec<Route>>());
-        self.targets.isolated.extend(nodes);
+        self.fault_targets.isolated_nodes.extend(nodes);
         let map = self.env.map.clone();
         let was_theirs = |slot: &Slot| {
             let owners =
                 std::iter::successors(Some(map.group_of(*slot)), |&it| map.owner_before(*slot, it));
             owners.take(3).any(|owner| self.is_group_isolated(owner))
         };
-        self.targets.stuck_slots = Slot::all().filter(was_theirs).collect();
+        self.fault_targets.stuck_slots = Slot::all().filter(was_theirs).collect();
     }
 
-    /// Stops the isolated nodes permanently.
     fn destroy_isolated_nodes(&mut self) {
         self.fault_counts.increment(Fault::GroupLost);
-        for node in self.nodes.values_mut().filter(|node| self.targets.isolated.contains(&node.id))
+        for node in self
+            .nodes
+            .values_mut()
+            .filter(|node| self.fault_targets.isolated_nodes.contains(&node.id))
         {
             node.retire(&mut self.env);
         }
@@ -372,7 +374,7 @@ impl World {
     fn restart_with_memory(&mut self, node: NodeId, memory_max: Option<u64>) {
         self.kill(node);
         self.node_mut(node).memory_max = memory_max;
-        self.restart_in(DOWNTIME.0, node);
+        self.restart_in(PROCESS_DOWNTIME.0, node);
     }
 }
 

@@ -69,13 +69,13 @@ mod workload;
 mod world;
 
 pub use costs::{NodeCosts, Traffic, measure_costs};
-pub use faults::{Counts, Fault};
+pub use faults::{Fault, FaultCounts};
 pub use hardware::Hardware;
-pub use lasting_fault::Siege;
-pub use network_conditions::Quality;
+pub use lasting_fault::FaultKind;
+pub use network_conditions::LinkQuality;
 pub use run::{Monitor, RunUpdate, has_cross_group_txns, has_gateways, run};
 pub use scale::{PhaseCosts, ScaleRun};
-pub use shape::Shape;
+pub use shape::Spec;
 pub use shrink::{MinimizedRun, shrink};
 pub use verdict::{CommandCounts, Failure, Limits, Report};
 pub use world::{ClientEvent, World};

@@ -29,15 +29,13 @@ use self::clients::Clients;
 use crate::gateway::GatewayConfig;
 use crate::node::{Membership, UnmountedDisk};
 use crate::run::{Monitor, RunUpdate};
-use crate::shape::Shape;
+use crate::shape::Spec;
 use crate::verdict::{Failure, Limits, Report};
 use crate::world::World;
 
-/// The number of machines that the clusters share.
-const HOSTS: usize = 12;
+const HOST_COUNT: usize = 12;
 
-/// The number of operator scenarios in one run.
-const EPISODES_PER_RUN: usize = 8;
+const SCENARIOS_PER_RUN: usize = 8;
 
 /// How often the operator and the clients act.
 const ROUND_INTERVAL: Micros = Micros::from_millis(50);
@@ -56,7 +54,7 @@ type Host = NodeId;
 
 /// A node as its operator has configured it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Instance {
+struct NodeInstance {
     /// The index of the node's cluster in `LifecycleRun::clusters`.
     cluster: usize,
     node_id: NodeId,
@@ -68,47 +66,44 @@ struct Instance {
 struct Cluster {
     identity: ClusterId,
     /// The nodes of `--initial-nodes`.
-    first_nodes: Vec<Instance>,
+    first_nodes: Vec<NodeInstance>,
     /// The members' `--initial-cluster-state`.
-    state: InitialState,
+    initial_state: InitialState,
     /// The current members; empty once the cluster is abandoned.
-    members: Vec<Instance>,
+    members: Vec<NodeInstance>,
     /// The highest node ID so far.
     last_node_id: u64,
 }
 
-/// The state of one seed's lifecycle run.
 struct LifecycleRun<'a, 'b> {
     world: World,
     observer: &'a mut Monitor<'b>,
     random: Rng,
     clusters: Vec<Cluster>,
-    /// The node that is installed on each host in use. A node that is no member is a *stray*.
-    installed: VecMap<Host, Instance>,
+    /// The node installed on each host in use, including nodes that are not cluster members ("strays").
+    node_by_host: VecMap<Host, NodeInstance>,
     /// Former members that are switched off, with their disks.
-    retired_nodes: Vec<(Instance, UnmountedDisk)>,
+    retired_nodes: Vec<(NodeInstance, UnmountedDisk)>,
     /// Earlier copies of the members' present disks.
-    disk_copies: Vec<(Instance, UnmountedDisk)>,
+    disk_copies: Vec<(NodeInstance, UnmountedDisk)>,
     /// A scheduled crash and restart of a member, which interrupts an operator's procedure.
-    pending_crash: Option<(Time, Instance)>,
-    /// When the nodes report next.
-    report_at: Time,
+    pending_crash: Option<(Time, NodeInstance)>,
+    next_report_at: Time,
     clients: Clients,
-    /// The number of the operator's last request.
     last_request_id: u64,
     /// The names of the events so far, in order, each with its cluster.
     events: Vec<(usize, &'static str)>,
 }
 
 /// Runs the lifecycle simulation of `seed`, without the scenarios that `limits` excludes.
-pub(super) fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
+pub(super) fn run_lifecycle(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
     let mut story = LifecycleRun::new(seed, watch);
-    let failure = story.run_episodes(limits).err();
+    let failure = story.run_scenarios(limits).err();
     let mut faults = BTreeMap::new();
     for &(_, event) in &story.events {
         *faults.entry(event.to_owned()).or_default() += 1;
     }
-    let Shape { groups, gathers_slots: gathers, lanes, .. } = story.world.shape;
+    let Spec { groups, gathers_slots: gathers, lanes, .. } = story.world.shape;
     let founders: Vec<usize> = story.clusters.iter().map(|it| it.first_nodes.len()).collect();
     let simulated = Micros(story.world.now().0);
     Report {
@@ -120,7 +115,7 @@ pub(super) fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report
         simulated,
         stormy: simulated,
         faults,
-        commands: story.clients.commands,
+        commands: story.clients.command_counts,
         trace_hash: story.world.trace_hash(),
         failure,
         ..Report::default()
@@ -131,44 +126,48 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
     fn new(seed: u64, observer: &'a mut Monitor<'b>) -> Self {
         let mut random = Rng::with_seed(seed ^ 0x0073_746f_7279);
         let gathers_slots = random.bool();
-        let shape = Shape {
-            cores: (0..HOSTS).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect(),
+        let shape = Spec {
+            cores: (0..HOST_COUNT).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect(),
             gathers_slots,
             is_supervised: true,
             lanes: 1 + u16::from(random.u8(..6) == 0),
-            ..Shape::small(HOSTS, if gathers_slots { random.u32(3..=6) } else { random.u32(1..=3) })
+            ..Spec::small(
+                HOST_COUNT,
+                if gathers_slots { random.u32(3..=6) } else { random.u32(1..=3) },
+            )
         };
         let mut world = World::new(seed, shape);
-        world.env.gateways = Some(GatewayConfig { forward: true, timeout: Micros::from_secs(2) });
+        world.env.gateways = Some(GatewayConfig { forwards: true, timeout: Micros::from_secs(2) });
         world.nodes.values_mut().for_each(|node| node.membership = Membership::Newcomer);
         if observer.trace {
             world.begin_trace();
         }
-        let (clusters, installed, retired_nodes, disk_copies, clients, events) = Default::default();
+        let (clusters, node_by_host, retired_nodes, disk_copies, clients, events) =
+            Default::default();
         Self {
             world,
             observer,
             random,
             clusters,
-            installed,
+            node_by_host,
             retired_nodes,
             disk_copies,
             clients,
             pending_crash: None,
-            report_at: Time(0),
+            next_report_at: Time(0),
             last_request_id: 0,
             events,
         }
     }
 
-    fn run_episodes(&mut self, limits: &Limits) -> Result<(), Failure> {
+    fn run_scenarios(&mut self, limits: &Limits) -> Result<(), Failure> {
         for sizes in [[1, 3, 4, 5], [1, 1, 3, 4]] {
             let mut hosts = self.free_hosts();
             hosts.truncate(sizes[self.random.usize(..sizes.len())]);
             self.create_cluster(&hosts)?;
         }
-        for _ in 0..EPISODES_PER_RUN {
-            self.play_episode(limits)?;
+        for _ in 0..SCENARIOS_PER_RUN {
+            self.run_scenario(limits)?;
         }
         self.clients.check_histories(&mut self.world)
     }
@@ -178,11 +177,11 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         (0..self.clusters.len()).filter(|&it| !self.clusters[it].members.is_empty()).collect()
     }
 
-    fn members(&self, cluster: usize) -> Vec<Instance> {
+    fn members(&self, cluster: usize) -> Vec<NodeInstance> {
         self.clusters[cluster].members.clone()
     }
 
-    fn is_member(&self, node: Instance) -> bool {
+    fn is_member(&self, node: NodeInstance) -> bool {
         self.clusters[node.cluster].members.contains(&node)
     }
 
@@ -196,7 +195,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
     }
 
     /// Repeats `attempt` until it succeeds. On timeout, fails with the message `promise` and the last error.
-    fn retry<T>(
+    fn retry_until_ok<T>(
         &mut self,
         promise: &str,
         mut attempt: impl FnMut(&mut Self) -> Result<T, String>,
@@ -207,8 +206,8 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
                 Ok(value) => return Ok(value),
                 Err(_) if self.world.now() < deadline => self.wait(200)?,
                 Err(obstacle) => {
-                    let detail = format!("{obstacle}\n{}", self.describe());
-                    return Err(failure(&self.world, promise, detail));
+                    let detail = format!("{obstacle}\n{}", self.describe_nodes());
+                    return Err(lifecycle_failure(&self.world, promise, detail));
                 }
             }
         }
@@ -220,13 +219,13 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         while self.world.now() < end {
             let happened = self.world.step();
             for line in self.world.take_trace() {
-                (self.observer.hook)(RunUpdate::TraceLine(line));
+                (self.observer.on_update)(RunUpdate::TraceLine(line));
             }
             if let Some(happened) = happened {
                 self.clients.handle(happened, &mut self.world)?;
             }
         }
-        (self.observer.hook)(RunUpdate::Elapsed(Micros(end.0)));
+        (self.observer.on_update)(RunUpdate::Elapsed(Micros(end.0)));
         if let Some((_, node)) = self.pending_crash.take_if(|(at, _)| *at <= end)
             && self.is_member(node)
             && self.process(node).is_some()
@@ -234,11 +233,11 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
             self.record_event(node.cluster, "crash");
             self.restart(node);
         }
-        if self.report_at <= end {
-            self.report_at = end + REPORT_INTERVAL;
+        if self.next_report_at <= end {
+            self.next_report_at = end + REPORT_INTERVAL;
             self.send_reports();
         }
-        let installed: Vec<Instance> = self.installed.values().copied().collect();
+        let installed: Vec<NodeInstance> = self.node_by_host.values().copied().collect();
         installed.iter().try_for_each(|&node| self.drive_bootstrap(node))?;
         match self.random.choice(installed) {
             Some(node) if self.random.bool() => self.clients.write(node, &mut self.world),
@@ -247,6 +246,6 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
     }
 }
 
-fn failure(world: &World, what: &str, detail: String) -> Failure {
+fn lifecycle_failure(world: &World, what: &str, detail: String) -> Failure {
     Failure { what: what.to_owned(), place: "a life".to_owned(), at: Micros(world.now().0), detail }
 }

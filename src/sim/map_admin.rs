@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{CoreId, GroupId, Micros, NodeId, SLOT_COUNT, Slot, Time};
 use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
 use sunstar_reactor::{
-    AdminOutcome, GroupReason, Input, MasterRequest, PlacementAnswer, PlacementOperation,
+    AdminOutcome, GroupError, Input, MasterRequest, PlacementAnswer, PlacementOperation,
     PlacementView,
 };
 
@@ -21,7 +21,7 @@ use super::clock::NodeClock;
 use super::event::Event;
 use super::fault_mix::period;
 use super::faults::Fault;
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::node::{Membership, Node};
 use super::process::Process;
 use super::shape::node_info;
@@ -29,14 +29,11 @@ use super::world::World;
 
 /// The request ID bit that marks requests to change the shard map.
 const REQUEST_ID_TAG: u64 = 1 << 61;
-/// The request ID used for all node reports.
 const REPORT_REQUEST_ID: u64 = 1 << 60;
-/// The interval at which unanswered requests are retried.
 const RETRY_INTERVAL: Micros = Micros::from_millis(300);
 /// The range of the delay before a follow-up change, such as removing a drained node.
-const DELAY: (Micros, Micros) = (Micros::from_millis(100), Micros::from_secs(8));
-/// How long it takes to start a node that was added.
-const START_DELAY: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
+const STEP_DELAY: (Micros, Micros) = (Micros::from_millis(100), Micros::from_secs(8));
+const NODE_START_DELAY: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
 /// The maximum numbers of nodes and groups that random changes create.
 const NODES_MAX: usize = 6;
 const GROUPS_MAX: usize = 6;
@@ -48,17 +45,15 @@ pub(super) struct MapAdmin {
     tasks: BTreeMap<u64, AdminTask>,
     last_id: u64,
     /// Whether the next poll is scheduled, as it is while any task is unfinished.
-    scheduled: bool,
+    is_polling: bool,
     /// The slots that contain clients' keys.
     used_slots: Vec<Slot>,
-    /// The number of changes that the shard master has confirmed.
     changes: u64,
     /// The highest epoch in any response from the shard master.
     epoch: u64,
     random: fastrand::Rng,
 }
 
-/// An unfinished task of the simulated operator.
 #[derive(Clone, Debug)]
 struct AdminTask {
     action: AdminAction,
@@ -77,7 +72,7 @@ enum AdminAction {
 impl MapAdmin {
     pub(super) fn new(random: fastrand::Rng) -> Self {
         let (tasks, used_slots) = Default::default();
-        Self { tasks, last_id: 0, scheduled: false, used_slots, changes: 0, epoch: 0, random }
+        Self { tasks, last_id: 0, is_polling: false, used_slots, changes: 0, epoch: 0, random }
     }
 
     /// Whether all tasks are finished, and no response has mentioned an epoch after `epoch`.
@@ -100,7 +95,7 @@ impl MapAdmin {
 
 impl World {
     /// Registers slots that contain keys, which random moves then prefer.
-    pub fn add_slots(&mut self, slots: impl IntoIterator<Item = Slot>) {
+    pub fn track_slots(&mut self, slots: impl IntoIterator<Item = Slot>) {
         self.map_admin.used_slots.extend(slots);
     }
 
@@ -111,7 +106,7 @@ impl World {
 
     /// Returns how many times a slot has moved to another group.
     pub fn slots_moved(&self) -> u64 {
-        self.invariants.owners.move_count()
+        self.invariants.slot_owners.move_count()
     }
 
     /// Returns the client addresses of the cluster's nodes.
@@ -119,7 +114,6 @@ impl World {
         self.members().into_iter().map(|id| node_info(id).client_address).collect()
     }
 
-    /// Describes the simulated operator's unfinished tasks.
     pub(super) fn describe_admin_tasks(&self) -> Vec<String> {
         let intents = self.map_admin.tasks.values();
         intents
@@ -127,7 +121,6 @@ impl World {
             .collect()
     }
 
-    /// Requests a random shard map change of kind `fault`.
     pub(super) fn random_map_change(&mut self, fault: Fault) {
         let Some(operation) = self.choose_operation(fault) else { return };
         self.edit_map(fault, operation);
@@ -146,7 +139,7 @@ impl World {
     ) -> Vec<(NodeId, PlacementView)> {
         let mut views = Vec::new();
         for node in self.nodes.values_mut() {
-            for answer in node.answers.extract_if(.., |answer| answer.ticket == REPORT_REQUEST_ID) {
+            for answer in node.replies.extract_if(.., |answer| answer.ticket == REPORT_REQUEST_ID) {
                 if let AdminOutcome::Placement(Ok(view)) = answer.answer {
                     views.push((node.id, view));
                 }
@@ -157,7 +150,7 @@ impl World {
             process.push(
                 &mut self.env,
                 CoreId(0),
-                Queued::Input(Input::AskMaster { ticket: REPORT_REQUEST_ID, request }),
+                InboxItem::Input(Input::AskMaster { ticket: REPORT_REQUEST_ID, request }),
             );
         }
         views
@@ -197,15 +190,14 @@ impl World {
         self.schedule_map_admin();
     }
 
-    /// Handles the simulated operator's retry timer.
     pub(super) fn on_map_admin_timer(&mut self) {
-        self.map_admin.scheduled = false;
+        self.map_admin.is_polling = false;
         self.poll_map_admin();
     }
 
     fn schedule_map_admin(&mut self) {
         if !self.map_admin.tasks.is_empty()
-            && !std::mem::replace(&mut self.map_admin.scheduled, true)
+            && !std::mem::replace(&mut self.map_admin.is_polling, true)
         {
             self.env.schedule_in(RETRY_INTERVAL, Event::PollMapAdmin);
         }
@@ -215,21 +207,21 @@ impl World {
     fn ask_shard_master(&mut self, number: u64, operation: PlacementOperation) {
         let running = self.nodes.values().filter(|node| node.process.is_some());
         let running: Vec<NodeId> =
-            running.map(|node| node.id).filter(|&id| self.targets.is_reachable(id)).collect();
+            running.map(|node| node.id).filter(|&id| self.fault_targets.is_reachable(id)).collect();
         let Some(asked) = self.map_admin.random.choice(running) else { return };
         let Self { nodes, env, map_admin, .. } = self;
         let process = nodes.get_mut(&asked).and_then(|node| node.process.as_mut());
         let Some(process) = process else { return };
         env.trace.log(env.now, || format!("{asked} is asked for {operation:?}"));
         let ticket = REQUEST_ID_TAG | number;
-        process.push(env, CoreId(0), Queued::Input(Input::Placement { ticket, operation }));
+        process.push(env, CoreId(0), InboxItem::Input(Input::Placement { ticket, operation }));
         map_admin.tasks.get_mut(&number).expect("it is not done").attempts += 1;
     }
 
     fn take_placement_answers(&mut self) {
         let mut answers = Vec::new();
         for node in self.nodes.values_mut() {
-            let its = node.answers.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0);
+            let its = node.replies.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0);
             answers.extend(its.map(|answer| (answer.ticket & !REQUEST_ID_TAG, answer.answer)));
         }
         for (number, answer) in answers {
@@ -260,15 +252,15 @@ impl World {
             Err(refusal) => {
                 self.env.trace.log(self.env.now, || format!("{operation:?}: {refusal:?}"));
                 match refusal.reason {
-                    GroupReason::NoLeader
-                    | GroupReason::NotReady
-                    | GroupReason::UnderWay
-                    | GroupReason::NodeDown
-                    | GroupReason::NoRoom => {
+                    GroupError::NoLeader
+                    | GroupError::NotReady
+                    | GroupError::UnderWay
+                    | GroupError::NodeDown
+                    | GroupError::NoRoom => {
                         self.map_admin.tasks.insert(number, intent);
                     }
                     // An earlier attempt made the change, but its response was lost.
-                    GroupReason::NoChange => self.schedule_follow_up(operation),
+                    GroupError::NoChange => self.schedule_follow_up(operation),
                     _ => self.abandon_change(operation),
                 }
             }
@@ -285,7 +277,7 @@ impl World {
     /// Schedules the follow-up to a completed change, such as removing a drained node.
     fn schedule_follow_up(&mut self, operation: &PlacementOperation) {
         let random = &mut self.map_admin.random;
-        let later = if self.fault_mix.is_active { period(random, DELAY) } else { Micros(0) };
+        let later = if self.fault_mix.is_active { period(random, STEP_DELAY) } else { Micros(0) };
         let from = self.env.now + later;
         let wish = match operation {
             PlacementOperation::AddNode { node, .. } => AdminAction::StartNode(*node),
@@ -322,7 +314,7 @@ impl World {
             return;
         }
         self.map_admin.tasks.remove(&number);
-        let after = period(&mut self.map_admin.random, START_DELAY);
+        let after = period(&mut self.map_admin.random, NODE_START_DELAY);
         let node = self.node_mut(id);
         if node.membership == Membership::Newcomer {
             node.set_join_map(map);
@@ -339,7 +331,7 @@ impl World {
         let hosts: Vec<NodeId> = hosts.filter(|id| !map.draining.contains(id)).collect();
         match fault {
             Fault::Join => {
-                let random = self.fault_mix.random(fault);
+                let random = self.fault_mix.rng_for(fault);
                 let room = GROUPS_MAX.saturating_sub(map.groups.len()).min(2);
                 (room > 0).then(|| {
                     let groups = random.u32(1..=u32::try_from(room).expect("a few"));
@@ -349,7 +341,7 @@ impl World {
                 })
             }
             Fault::Leave => {
-                let random = self.fault_mix.random(fault);
+                let random = self.fault_mix.rng_for(fault);
                 let group = random.choice(staying.iter().copied());
                 let groups = group.filter(|_| staying.len() > 1).into_iter().collect::<Vec<_>>();
                 (!groups.is_empty()).then_some(PlacementOperation::Leave { groups })
@@ -360,7 +352,7 @@ impl World {
                 let busy = self.map_admin.has_pending(|operation| {
                     matches!(operation, PlacementOperation::RemoveNode { .. })
                 });
-                let random = self.fault_mix.random(fault);
+                let random = self.fault_mix.rng_for(fault);
                 let node = random.choice(hosts.iter().copied())?;
                 (hosts.len() > REPLICAS && !busy).then_some(PlacementOperation::Drain { node })
             }
@@ -371,7 +363,7 @@ impl World {
     /// Picks slots to move: a few (mostly with keys), half of a group's, a random range, or all.
     fn random_move(&mut self, map: &ShardMap, staying: &[GroupId]) -> Option<PlacementOperation> {
         let named = self.map_admin.used_slots.clone();
-        let random = self.fault_mix.random(Fault::Move);
+        let random = self.fault_mix.rng_for(Fault::Move);
         let to = random.choice(staying.iter().copied()).filter(|_| staying.len() > 1)?;
         let any = |random: &mut fastrand::Rng| random.u16(0..SLOT_COUNT);
         let slots = match random.u32(0..10) {
@@ -411,14 +403,14 @@ impl World {
         if there >= NODES_MAX {
             return None;
         }
-        let smp = self.fault_mix.random(Fault::AddNode).u16(1..=2);
+        let smp = self.fault_mix.rng_for(Fault::AddNode).u16(1..=2);
         Some(self.add_machine(smp))
     }
 
     /// Adds a machine with `smp` cores, and returns the operation by which it joins.
     pub(super) fn add_machine(&mut self, smp: u16) -> PlacementOperation {
         let id = NodeId(self.nodes.keys().map(|id| id.0).max().unwrap_or_default() + 1);
-        let random = self.fault_mix.random(Fault::AddNode);
+        let random = self.fault_mix.rng_for(Fault::AddNode);
         let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
         let mut seed = random.fork();
         let mut node = Node::new(id, smp, ShardMap::clone(&self.env.map), clock, &mut seed);

@@ -20,11 +20,10 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Time};
 
 use super::hardware::BandwidthLimit;
-use super::network_conditions::{Quality, percent_chance};
+use super::network_conditions::{LinkQuality, percent_chance};
 use super::packet::{Packet, Port};
 use super::schedule::Schedule;
 
-/// The host that all clients are on.
 pub(super) const CLIENT_HOST: NodeId = NodeId(0);
 
 /// The unique ID of a simulated connection.
@@ -52,7 +51,6 @@ pub(super) struct Delivery {
     pub(super) packet: Packet,
 }
 
-/// The simulated network: all connections and partitions.
 #[derive(Debug)]
 pub(super) struct Network {
     connections: BTreeMap<WireId, Connection>,
@@ -62,15 +60,14 @@ pub(super) struct Network {
     /// The number of active partitions that block each route.
     blocked_routes: VecMap<Route, u32>,
     /// The outbound and inbound bandwidth limits of the hosts that have any.
-    links: VecMap<NodeId, [BandwidthLimit; 2]>,
-    pub(super) conditions: Quality,
+    bandwidth_limits: VecMap<NodeId, [BandwidthLimit; 2]>,
+    pub(super) conditions: LinkQuality,
     /// Whether single batches of peer messages can be lost, duplicated and reordered.
     is_lossy: bool,
     random: fastrand::Rng,
     pub(super) packet_faults: PacketFaults,
 }
 
-/// Counts of the faults that affected packets.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PacketFaults {
     pub(super) resent: u64,
@@ -95,20 +92,20 @@ struct Connection {
 struct Stream {
     /// The packets in flight, with non-decreasing arrival times.
     packets: VecDeque<(Time, Packet)>,
-    /// When the last packet ever sent is due.
-    last_due: Time,
+    /// The arrival time of the most recently sent packet.
+    last_arrival_at: Time,
     /// Whether a partition blocks the first packet.
-    stalled: bool,
+    is_blocked: bool,
 }
 
 impl Network {
-    pub(super) fn new(conditions: Quality, is_lossy: bool, random: fastrand::Rng) -> Self {
+    pub(super) fn new(conditions: LinkQuality, is_lossy: bool, random: fastrand::Rng) -> Self {
         Self {
             connections: BTreeMap::new(),
             connections_opened: 0,
             arrivals: Schedule::new(),
             blocked_routes: VecMap::new(),
-            links: VecMap::new(),
+            bandwidth_limits: VecMap::new(),
             conditions,
             is_lossy,
             random,
@@ -116,14 +113,12 @@ impl Network {
         }
     }
 
-    /// Limits the speed of a host's link.
     pub(super) fn limit_bandwidth(&mut self, host: NodeId, bytes_per_us: u64) {
-        self.links.insert(host, [BandwidthLimit::new(bytes_per_us); 2]);
+        self.bandwidth_limits.insert(host, [BandwidthLimit::new(bytes_per_us); 2]);
     }
 
-    /// Whether the speed of a host's link is limited.
     pub(super) fn has_bandwidth_limit(&self, host: NodeId) -> bool {
-        self.links.contains_key(&host)
+        self.bandwidth_limits.contains_key(&host)
     }
 
     /// Opens a connection by sending `Packet::Connect`.
@@ -170,15 +165,15 @@ impl Network {
         let Some(connection) = self.connections.get_mut(&wire) else { return };
         let mut passed = now;
         for (direction, side) in [from, to].into_iter().enumerate() {
-            if let Some(link) = self.links.get_mut(&connection.hosts[side.index()]) {
+            if let Some(link) = self.bandwidth_limits.get_mut(&connection.hosts[side.index()]) {
                 passed = passed.max(link[direction].enqueue(now, packet.bytes().len()));
             }
         }
         let lane = &mut connection.streams[to.index()];
-        lane.last_due = lane.last_due.max(passed + delay);
-        lane.packets.push_back((lane.last_due, packet));
-        if !lane.stalled {
-            self.arrivals.push(lane.last_due, (wire, to));
+        lane.last_arrival_at = lane.last_arrival_at.max(passed + delay);
+        lane.packets.push_back((lane.last_arrival_at, packet));
+        if !lane.is_blocked {
+            self.arrivals.push(lane.last_arrival_at, (wire, to));
         }
     }
 
@@ -268,12 +263,11 @@ impl Network {
     pub(super) fn delay_until(&mut self, wire: WireId, to: Side, until: Time) {
         if let Some(connection) = self.connections.get_mut(&wire) {
             let lane = &mut connection.streams[to.index()];
-            lane.last_due = lane.last_due.max(until);
+            lane.last_arrival_at = lane.last_arrival_at.max(until);
             self.packet_faults.stalled += 1;
         }
     }
 
-    /// Blocks all traffic on one route.
     pub(super) fn cut_route(&mut self, way: Route) {
         *self.blocked_routes.entry(way).or_default() += 1;
     }
@@ -291,7 +285,7 @@ impl Network {
                 let is_meant =
                     (connection.hosts[to.other().index()], connection.hosts[to.index()]) == way;
                 let lane = &mut connection.streams[to.index()];
-                if !is_meant || !std::mem::take(&mut lane.stalled) {
+                if !is_meant || !std::mem::take(&mut lane.is_blocked) {
                     continue;
                 }
                 let resumed = now + self.conditions.resend_delay(&mut self.random);
@@ -299,7 +293,7 @@ impl Network {
                     *due = resumed.max(*due);
                     self.arrivals.push(*due, (wire, to));
                 }
-                lane.last_due = resumed.max(lane.last_due);
+                lane.last_arrival_at = resumed.max(lane.last_arrival_at);
             }
         }
     }
@@ -315,7 +309,7 @@ impl Network {
         self.arrivals.next_at()
     }
 
-    /// Takes the next arrival, if there is one by `now`.
+    /// Returns the next packet that has arrived by `now`, if any.
     pub(super) fn poll(&mut self, now: Time) -> Option<Delivery> {
         while self.arrivals.next_at().is_some_and(|at| at <= now) {
             let (_, (wire, side)) = self.arrivals.pop().expect("just seen");
@@ -330,11 +324,11 @@ impl Network {
         let connection = self.connections.get_mut(&wire)?;
         let (host, from) = (connection.hosts[side.index()], connection.hosts[side.other().index()]);
         let lane = &mut connection.streams[side.index()];
-        if lane.stalled || lane.packets.front().is_none_or(|(due, _)| *due > now) {
+        if lane.is_blocked || lane.packets.front().is_none_or(|(due, _)| *due > now) {
             return None;
         }
         if self.blocked_routes.contains_key(&(from, host)) {
-            lane.stalled = true;
+            lane.is_blocked = true;
             self.packet_faults.stalled += 1;
             return None;
         }
@@ -366,8 +360,8 @@ mod tests {
     const HOST_A: NodeId = NodeId(1);
     const HOST_B: NodeId = NodeId(2);
 
-    fn network(harsh: bool) -> Network {
-        Network::new(Quality::healthy(), harsh, fastrand::Rng::with_seed(1))
+    fn new_network(harsh: bool) -> Network {
+        Network::new(LinkQuality::healthy(), harsh, fastrand::Rng::with_seed(1))
     }
 
     /// Returns the first byte of each packet that reaches `side` by `until`.
@@ -381,7 +375,7 @@ mod tests {
         arrived
     }
 
-    fn send_ten(network: &mut Network, now: u64) -> WireId {
+    fn send_ten_packets(network: &mut Network, now: u64) -> WireId {
         let wire = network.open(Time(now), HOST_A, HOST_B, Port::Peer);
         for number in 0..10 {
             network.send(Time(now), wire, Side::Caller, Packet::Batch(vec![number]));
@@ -391,10 +385,10 @@ mod tests {
 
     #[test]
     fn a_stream_stays_ordered_despite_packet_loss() {
-        let mut network = network(false);
+        let mut network = new_network(false);
         network.conditions.lost_percent = 30;
         for _ in 0..20 {
-            send_ten(&mut network, 0);
+            send_ten_packets(&mut network, 0);
             assert_eq!(
                 received(&mut network, 10_000_000, Side::Callee),
                 (0..10).collect::<Vec<_>>()
@@ -405,10 +399,10 @@ mod tests {
 
     #[test]
     fn packets_wait_until_a_partition_heals() {
-        let mut network = network(false);
+        let mut network = new_network(false);
         network.cut_route((HOST_A, HOST_B));
         network.cut_route((HOST_A, HOST_B));
-        let wire = send_ten(&mut network, 0);
+        let wire = send_ten_packets(&mut network, 0);
         network.send(Time(0), wire, Side::Callee, Packet::Batch(vec![77]));
         assert!(received(&mut network, 5_000_000, Side::Callee).is_empty());
         network.restore_route(Time(5_000_000), (HOST_A, HOST_B));
@@ -420,7 +414,7 @@ mod tests {
 
     #[test]
     fn a_cut_blocks_only_one_direction() {
-        let mut network = network(false);
+        let mut network = new_network(false);
         network.cut_route((HOST_A, HOST_B));
         let wire = network.open(Time(0), HOST_A, HOST_B, Port::Peer);
         network.send(Time(0), wire, Side::Callee, Packet::Batch(vec![77]));
@@ -429,10 +423,10 @@ mod tests {
 
     #[test]
     fn a_connection_that_breaks_loses_what_was_sent_last_and_ends() {
-        let mut network = network(false);
+        let mut network = new_network(false);
         let mut counts = std::collections::BTreeSet::new();
         for _ in 0..50 {
-            let wire = send_ten(&mut network, 0);
+            let wire = send_ten_packets(&mut network, 0);
             network.break_connection(Time(0), wire);
             let mut batches: Vec<u8> = Vec::new();
             let mut ends = 0;
@@ -451,8 +445,8 @@ mod tests {
     #[test]
     fn a_break_is_reported_even_if_the_other_end_has_closed() {
         for _ in 0..50 {
-            let mut network = network(false);
-            let wire = send_ten(&mut network, 0);
+            let mut network = new_network(false);
+            let wire = send_ten_packets(&mut network, 0);
             network.close(Time(0), wire, Side::Caller);
             network.break_connection(Time(0), wire);
             let deliveries = std::iter::from_fn(|| network.poll(Time(10_000_000)));
@@ -463,12 +457,12 @@ mod tests {
 
     #[test]
     fn lossy_links_drop_duplicate_and_reorder_batches() {
-        let mut network = network(true);
+        let mut network = new_network(true);
         network.conditions.lost_percent = 20;
         network.conditions.duplicated_percent = 20;
         network.conditions.reordered_percent = 20;
         for _ in 0..20 {
-            send_ten(&mut network, 0);
+            send_ten_packets(&mut network, 0);
             received(&mut network, 10_000_000, Side::Callee);
         }
         let PacketFaults { lost, duplicated, reordered, .. } = network.packet_faults;
@@ -477,8 +471,8 @@ mod tests {
 
     #[test]
     fn a_connection_that_both_ends_closed_is_forgotten() {
-        let mut network = network(false);
-        let wire = send_ten(&mut network, 0);
+        let mut network = new_network(false);
+        let wire = send_ten_packets(&mut network, 0);
         network.close(Time(0), wire, Side::Caller);
         assert_eq!(received(&mut network, 10_000_000, Side::Callee).len(), 10, "sent before");
         assert!(!network.connections.is_empty(), "the other end has not closed");

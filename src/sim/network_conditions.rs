@@ -4,7 +4,7 @@ use sunstar_base::Micros;
 
 /// The latency and loss rates of all network links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Quality {
+pub struct LinkQuality {
     /// The base latency of every packet.
     pub latency: Micros,
     /// The maximum random delay added to `latency`.
@@ -13,18 +13,17 @@ pub struct Quality {
     pub spike_percent: u32,
     /// The maximum extra delay of a latency spike.
     pub spike_max: Micros,
-    /// The percentage of lost packets. They are retransmitted, except with `Shape::lossy_links`.
+    /// The percentage of lost packets. They are retransmitted, except with `Spec::lossy_links`.
     pub lost_percent: u32,
-    /// The percentage of peer message batches that are duplicated, with `Shape::lossy_links`.
+    /// The percentage of peer message batches that are duplicated, with `Spec::lossy_links`.
     pub duplicated_percent: u32,
-    /// The percentage of peer message batches that are reordered, with `Shape::lossy_links`.
+    /// The percentage of peer message batches that are reordered, with `Spec::lossy_links`.
     pub reordered_percent: u32,
 }
 
-/// The minimum retransmission timeout.
 const RESEND_DELAY_MIN: Micros = Micros::from_millis(200);
 
-impl Quality {
+impl LinkQuality {
     /// Returns the conditions of a healthy local network.
     pub fn healthy() -> Self {
         Self {
@@ -38,7 +37,6 @@ impl Quality {
         }
     }
 
-    /// Returns random degraded conditions.
     pub(super) fn degraded(random: &mut fastrand::Rng) -> Self {
         let percent = |random: &mut fastrand::Rng, most| match random.u32(0..3) {
             0 => 0,
@@ -62,13 +60,11 @@ impl Quality {
         Micros(self.latency.0 + random.u64(0..=self.jitter.0) + spike)
     }
 
-    /// Samples the extra delay of a retransmitted packet.
     pub(super) fn resend_delay(&self, random: &mut fastrand::Rng) -> Micros {
         Micros(RESEND_DELAY_MIN.0 + random.u64(0..=RESEND_DELAY_MIN.0) + self.latency.0)
     }
 }
 
-/// Returns `true` with a probability of `percent` in 100.
 pub(super) fn percent_chance(random: &mut fastrand::Rng, percent: u32) -> bool {
     percent > 0 && random.u32(0..100) < percent
 }

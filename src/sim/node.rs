@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
-use sunstar_peering::{Accepted, Founding, Peering};
+use sunstar_peering::{Accepted, FoundingConfig, Peering};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{AdminAnswer, Input, Offline, Reactor, ReactorConfig, RecoverError};
@@ -12,23 +12,22 @@ use sunstar_wal::Superblock;
 use super::bootstrapper::Bootstrapper;
 use super::clock::NodeClock;
 use super::disk::{
-    Disk, DiskSpeed, Files, OpenError, Output, PowerLossDamage, RecoveredDisk, Settings,
+    Disk, DiskContents, DiskSpeed, OpenError, Output, PowerLossDamage, RecoveredDisk, Settings,
 };
 use super::environment::Environment;
 use super::event::{Event, Pid};
 use super::hardware::{BandwidthLimit, InputMeter};
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
 use super::peers::stored;
 use super::process::{Core, Process};
-use super::shape::Shape;
-use super::turn::{IoContext, TurnEnd};
+use super::shape::Spec;
+use super::turn::{IoContext, TurnOutcome};
 
 /// The cluster ID of the simulation's initial nodes.
-pub(super) const CLUSTER: ClusterId = ClusterId(0x5075_a235);
+pub(super) const CLUSTER_ID: ClusterId = ClusterId(0x5075_a235);
 
-/// A simulated machine.
 #[derive(Debug)]
 pub(super) struct Node {
     /// The number in the machine's addresses. Except in lifecycle runs, it is also the node ID.
@@ -41,46 +40,41 @@ pub(super) struct Node {
     first_map: ShardMap,
     /// Whether `first_map` was received from a running cluster.
     has_joined: bool,
-    /// The number of cores with which the node's process starts.
     core_count: u16,
     /// Whether the next process crashes while it moves groups between cores, after a change of the core count.
     crashes_in_reshard: bool,
-    /// Whether the machine has power.
-    powered: bool,
+    has_power: bool,
     pub(super) process: Option<Process>,
     /// The node's process while it is still discovering its cluster; `process` is unset meanwhile.
     pub(super) bootstrapper: Option<Bootstrapper>,
     /// The responses to admin requests that have not been collected yet.
-    pub(super) answers: Vec<AdminAnswer>,
+    pub(super) replies: Vec<AdminAnswer>,
     pub(super) membership: Membership,
-    /// Overrides `Shape::memory_max` for this node.
+    /// Overrides `Spec::memory_max` for this node.
     pub(super) memory_max: Option<u64>,
 }
 
-/// The cluster and node ID under which a machine runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Identity {
     pub(super) cluster: ClusterId,
     pub(super) node_id: NodeId,
     /// The cluster's initial settings, if `Bootstrap` let this disk take part in creating the cluster.
-    pub(super) founding: Option<Founding>,
+    pub(super) founding_settings: Option<FoundingConfig>,
 }
 
-/// A node's data directory while it is not mounted, with the first map that it had been given.
+/// A node's unmounted data directory, with the initial shard map that the node was given.
 #[derive(Debug)]
 pub(super) struct UnmountedDisk {
-    files: Files,
+    files: DiskContents,
     identity: Identity,
     first_map: ShardMap,
     has_joined: bool,
 }
 
-/// A node's membership status in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Membership {
     /// The node is being added, and has not started yet.
     Newcomer,
-    /// The node belongs to the cluster.
     Member,
     /// The node was removed, and never starts again.
     Retired,
@@ -113,17 +107,16 @@ impl Node {
             has_joined: false,
             core_count,
             crashes_in_reshard: false,
-            powered: true,
+            has_power: true,
             process: None,
             bootstrapper: None,
-            identity: Identity { cluster: CLUSTER, node_id: id, founding: None },
-            answers: Vec::new(),
+            identity: Identity { cluster: CLUSTER_ID, node_id: id, founding_settings: None },
+            replies: Vec::new(),
             membership: Membership::Member,
             memory_max: None,
         }
     }
 
-    /// Returns the reading of the node's clock.
     pub(super) fn time(&self, out: &Environment) -> Time {
         self.clock.read(out.now)
     }
@@ -132,7 +125,7 @@ impl Node {
     ///
     /// # Errors
     /// If recovery from the disk fails.
-    pub(super) fn start(&mut self, out: &mut Environment, shape: &Shape) -> Result<(), StartError> {
+    pub(super) fn start(&mut self, out: &mut Environment, shape: &Spec) -> Result<(), StartError> {
         assert!(self.process.is_none(), "{} runs", self.id);
         let now = self.time(out);
         let RecoveredDisk { superblock, map, cores, formatted, .. } = self.open_disk(shape)?;
@@ -145,30 +138,30 @@ impl Node {
                 out.gateways.map(|gateways| gateways.open(&config, self.id, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_limits(shape.limits);
-            reactor.note_cpu_wait(shape.cpu_wait);
+            reactor.record_cpu_wait(shape.cpu_wait);
             reactor.step(now, Input::LimitFullMesh { nodes_max: shape.full_mesh_nodes_max });
             reactor.step(now, Input::CapClusterVersion { version_max: out.version_max });
             if shape.gathers_slots {
-                reactor.step(now, Input::GatherSlotsAtBootstrap);
+                reactor.step(now, Input::ConcentrateSlotsAtBootstrap);
             }
             if shape.is_supervised {
                 reactor.step(now, Input::SuperviseAtFirstStart { auto_balance: false });
             }
-            let meter = shape.hardware.map(InputMeter::new);
-            started.push(Core { meter, ..Core::new(reactor, peering, transport) });
+            let input_meter = shape.hardware.map(InputMeter::new);
+            started.push(Core { input_meter, ..Core::new(reactor, peering, transport) });
         }
         if let Some(hardware) = shape.hardware.filter(|_| !out.network.has_bandwidth_limit(self.id))
         {
             out.network.limit_bandwidth(self.id, hardware.link_bytes_per_us);
             self.disk.bandwidth = BandwidthLimit::new(hardware.disk_bytes_per_us);
         }
-        if !std::mem::replace(&mut self.powered, true) {
+        if !std::mem::replace(&mut self.has_power, true) {
             out.network.on_power_restored(out.now, self.id);
         }
         let process_id = out.next_process_id();
         let process = Process::new(self.id, superblock.incarnation, process_id, started);
         let process = self.process.insert(process);
-        (process.has_formatted, process.free_bytes) = (formatted, shape.free_bytes);
+        (process.has_formatted, process.free_bytes) = (formatted, shape.free_disk_bytes);
         out.trace.log(out.now, || format!("{} starts", self.id));
         out.schedule_in(Micros(1), Event::Tick { node: self.id, process_id });
         Ok(())
@@ -178,19 +171,19 @@ impl Node {
     pub(super) fn open_offline(
         &mut self,
         out: &Environment,
-        shape: &Shape,
+        shape: &Spec,
     ) -> Result<Vec<Offline>, StartError> {
         let RecoveredDisk { superblock, map, cores, .. } = self.open_disk(shape)?;
         let config = |core| self.config(CoreId(core), self.time(out), shape, &map, &superblock);
         (0..).zip(cores).map(|(core, found)| Ok(Offline::recover(config(core), found)?)).collect()
     }
 
-    fn open_disk(&mut self, shape: &Shape) -> Result<RecoveredDisk, OpenError> {
+    fn open_disk(&mut self, shape: &Spec) -> Result<RecoveredDisk, OpenError> {
         let settings = Settings {
             cluster: self.identity.cluster,
             node: self.identity.node_id,
             map: &self.first_map,
-            joins: self.has_joined,
+            joining: self.has_joined,
             cores: self.core_count,
             segment_bytes: shape.segment_bytes,
             crashes_in_reshard: std::mem::take(&mut self.crashes_in_reshard),
@@ -202,7 +195,7 @@ impl Node {
         &self,
         core: CoreId,
         now: Time,
-        shape: &Shape,
+        shape: &Spec,
         map: &ShardMap,
         superblock: &Superblock,
     ) -> ReactorConfig {
@@ -226,7 +219,7 @@ impl Node {
             live_segments_max: shape.live_segments_max,
             entries_memory_max: shape.entries_memory_max,
             memory_max: self.memory_max.unwrap_or(shape.memory_max),
-            piece_bytes: shape.chunk_bytes,
+            slot_chunk_bytes: shape.chunk_bytes,
         }
     }
 
@@ -245,9 +238,9 @@ impl Node {
         env: &'a mut Environment,
     ) -> Option<(&'a mut Process, IoContext<'a>)> {
         let (now, wall_offset) = (self.time(env), self.clock.wall_offset());
-        let Self { process, disk, answers, .. } = self;
+        let Self { process, disk, replies, .. } = self;
         let process = process.as_mut().filter(|process| !process.is_paused())?;
-        Some((process, IoContext { env, disk, admin_responses: answers, now, wall_offset }))
+        Some((process, IoContext { env, disk, admin_responses: replies, now, wall_offset }))
     }
 
     /// Whether the node is running and none of its replicas may have lost data.
@@ -258,7 +251,7 @@ impl Node {
     }
 
     /// Whether a restart from the current disk would succeed, with no replica suspecting data loss.
-    pub(super) fn would_restart_intact(&self, out: &Environment, shape: &Shape) -> bool {
+    pub(super) fn would_restart_intact(&self, out: &Environment, shape: &Spec) -> bool {
         let Ok((superblock, cores)) = self.disk.inspect() else { return false };
         let Ok(kept) = self.disk.stored_map() else { return false };
         let map = kept.as_ref().unwrap_or(&self.first_map);
@@ -300,7 +293,7 @@ impl Node {
     /// Sets the identity and map with which the next start formats the blank disk.
     pub(super) fn set_identity(&mut self, identity: Identity, map: ShardMap) {
         (self.identity, self.first_map, self.has_joined) =
-            (identity, map, identity.founding.is_none());
+            (identity, map, identity.founding_settings.is_none());
     }
 
     /// Copies the node's data directory, like a volume snapshot.
@@ -310,11 +303,11 @@ impl Node {
 
     /// Detaches the node's data directory, and leaves a blank one.
     pub(super) fn unmount(&mut self) -> UnmountedDisk {
-        let files = self.disk.mount(Files::default());
+        let files = self.disk.mount(DiskContents::default());
         self.unmounted_disk(files)
     }
 
-    fn unmounted_disk(&self, files: Files) -> UnmountedDisk {
+    fn unmounted_disk(&self, files: DiskContents) -> UnmountedDisk {
         UnmountedDisk {
             files,
             identity: self.identity,
@@ -358,13 +351,13 @@ impl Node {
 
     /// Cuts the machine's power, and returns what the disk lost.
     pub(super) fn lose_power(&mut self, out: &mut Environment) -> PowerLossDamage {
-        self.powered = false;
+        self.has_power = false;
         if let Some(process) = self.process.take() {
             for (wire, side) in process.connections() {
                 out.network.close_silently(wire, side);
             }
         }
-        self.disk.power_loss()
+        self.disk.lose_power()
     }
 
     /// Pauses the process. Returns its ID, unless it was already paused or stopped.
@@ -373,7 +366,7 @@ impl Node {
         process.pause().then_some(process.id)
     }
 
-    /// Resumes the paused process, unless `life` identifies a different process.
+    /// Resumes the paused process, unless `process_id` identifies a different process.
     pub(super) fn resume(&mut self, out: &mut Environment, process_id: Option<Pid>) {
         let Self { process: Some(process), id, .. } = self else { return };
         let meant = process_id.is_none_or(|process_id| process.id == process_id);
@@ -384,33 +377,35 @@ impl Node {
         }
     }
 
-    /// Resumes a stalled disk.
     pub(super) fn resume_disk(&mut self, out: &mut Environment) {
         self.disk.set_stalled(false);
         schedule_disk(self.id, &self.disk, out);
     }
 
-    /// Runs one event-loop turn of a core.
-    pub(super) fn turn(&mut self, out: &mut Environment, life: Pid, core: CoreId) -> TurnEnd {
+    pub(super) fn run_core(
+        &mut self,
+        out: &mut Environment,
+        life: Pid,
+        core: CoreId,
+    ) -> TurnOutcome {
         // Ignore a turn scheduled for an earlier process, since the current one may not even have this core.
-        let Some(process) = self.process_with_id(life) else { return TurnEnd::Idle };
+        let Some(process) = self.process_with_id(life) else { return TurnOutcome::Idle };
         process.core(core).is_turn_scheduled = false;
-        let Some((process, mut reach)) = self.active_process(out) else { return TurnEnd::Idle };
+        let Some((process, mut reach)) = self.active_process(out) else { return TurnOutcome::Idle };
         let disk_due = reach.disk.deadline();
         let turned = process.run_turn(core, &mut reach);
-        if turned != TurnEnd::Idle || self.disk.deadline() != disk_due {
+        if turned != TurnOutcome::Idle || self.disk.deadline() != disk_due {
             schedule_disk(self.id, &self.disk, out);
         }
         turned
     }
 
-    /// Delivers a message from another core.
     pub(super) fn deliver_to_core(
         &mut self,
         out: &mut Environment,
         life: Pid,
         core: CoreId,
-        letter: Queued,
+        letter: InboxItem,
     ) {
         if let Some(process) = self.process_with_id(life) {
             process.push(out, core, letter);
@@ -440,17 +435,16 @@ impl Node {
                 return self.kill(out);
             }
             if let Some(process) = &mut self.process {
-                process.push(out, core, Queued::Disk(done));
+                process.push(out, core, InboxItem::Disk(done));
             }
         }
         schedule_disk(self.id, &self.disk, out);
         false
     }
 
-    /// Delivers a packet from the network.
     pub(super) fn deliver(&mut self, out: &mut Environment, delivery: Delivery) {
         let Delivery { wire, side, packet, .. } = delivery;
-        if !self.powered {
+        if !self.has_power {
             return out.network.close_silently(wire, side);
         }
         if let Some(seeker) = &mut self.bootstrapper {
@@ -477,7 +471,7 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
         election_timeout,
         resp_address,
         plain_address: None,
-        founding: machine.identity.founding,
+        founding_config: machine.identity.founding_settings,
         encode_map,
     }
 }
@@ -501,7 +495,7 @@ mod tests {
     #[test]
     fn a_stale_turn_is_ignored_after_a_restart_with_fewer_cores() {
         let id = NodeId(1);
-        let mut shape = Shape::small(1, 1);
+        let mut shape = Spec::small(1, 1);
         shape.cores = vec![3];
         let mut world = World::new(7, shape);
         let step_until = |world: &mut World, done: &dyn Fn(&Node) -> bool| {

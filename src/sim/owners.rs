@@ -20,11 +20,9 @@ pub(super) struct SlotOwners {
     newest_states: VecMap<GroupId, (Index, SlotSet)>,
     /// The serving group of each slot, if any.
     by_slot: Vec<Option<GroupId>>,
-    /// How many times a slot has moved to another group.
     move_count: u64,
     /// The slots that no group serves, each with its last group and the time when that group stopped.
     unserved_slots: BTreeMap<Slot, (GroupId, Time)>,
-    /// The total time for which each slot was unserved.
     total_downtime: Vec<Micros>,
 }
 
@@ -75,7 +73,7 @@ impl SlotOwners {
     }
 
     /// Returns the slots that no group serves, each with its last group and the time when that group stopped.
-    pub(super) fn unserved(&self) -> impl Iterator<Item = (Slot, GroupId, Time)> {
+    pub(super) fn unserved_slots(&self) -> impl Iterator<Item = (Slot, GroupId, Time)> {
         self.unserved_slots.iter().map(|(&slot, &(group, since))| (slot, group, since))
     }
 
@@ -88,7 +86,6 @@ impl SlotOwners {
         self.newest_states.get(&group).map(|(_, served)| served)
     }
 
-    /// Returns how many times a slot has moved to another group.
     pub(super) const fn move_count(&self) -> u64 {
         self.move_count
     }
@@ -98,7 +95,7 @@ impl SlotOwners {
 mod tests {
     use super::*;
 
-    fn slots(numbers: &[u16]) -> SlotSet {
+    fn slot_set(numbers: &[u16]) -> SlotSet {
         numbers.iter().filter_map(|&number| Slot::new(number)).collect()
     }
 
@@ -106,14 +103,14 @@ mod tests {
     fn a_slot_goes_from_one_group_to_another_only_by_way_of_nobody() {
         let (one, other) = (GroupId(1), GroupId(2));
         let mut owners = SlotOwners::default();
-        owners.observe(Time(0), one, Index(1), &slots(&[1, 2]));
-        owners.observe(Time(0), one, Index(5), &slots(&[1]));
-        owners.observe(Time(0), other, Index(1), &slots(&[2]));
-        // A replica that lags behind changes nothing.
-        owners.observe(Time(0), one, Index(3), &slots(&[1, 2]));
-        assert_eq!((owners.move_count(), owners.served_slots(one)), (1, Some(&slots(&[1]))));
+        owners.observe(Time(0), one, Index(1), &slot_set(&[1, 2]));
+        owners.observe(Time(0), one, Index(5), &slot_set(&[1]));
+        owners.observe(Time(0), other, Index(1), &slot_set(&[2]));
+        // An outdated observation from a lagging replica does not change slot ownership.
+        owners.observe(Time(0), one, Index(3), &slot_set(&[1, 2]));
+        assert_eq!((owners.move_count(), owners.served_slots(one)), (1, Some(&slot_set(&[1]))));
         let both = std::panic::catch_unwind(move || {
-            owners.observe(Time(0), other, Index(2), &slots(&[1, 2]));
+            owners.observe(Time(0), other, Index(2), &slot_set(&[1, 2]));
         });
         assert!(both.is_err());
     }

@@ -15,11 +15,10 @@ pub(super) enum Packet {
     Bytes(Vec<u8>),
     /// A reactor's messages to a peer from one event-loop turn. They are whole frames, so a lossy link can drop them.
     Batch(Vec<u8>),
-    /// Nothing follows: the connection is closed or broken.
+    /// The end of the stream: the connection is closed or broken.
     Closed,
 }
 
-/// The ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Port {
     Client = 7000,
@@ -28,7 +27,6 @@ pub(super) enum Port {
 }
 
 impl Port {
-    /// The address of this port of `node`.
     pub(super) fn address(self, node: NodeId) -> String {
         format!("{node}:{}", self as u16)
     }
@@ -53,7 +51,6 @@ impl Packet {
         }
     }
 
-    /// Returns the packet's payload.
     pub(super) fn bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) | Self::Batch(bytes) => bytes,

@@ -8,8 +8,7 @@ use super::faults::Fault;
 use super::network::{CLIENT_HOST, Route};
 use super::world::World;
 
-/// The range of a partition's duration.
-const CUT_DURATION: (Micros, Micros) = (Micros::from_millis(20), Micros::from_secs(8));
+const PARTITION_DURATION: (Micros, Micros) = (Micros::from_millis(20), Micros::from_secs(8));
 /// The range of the duration of each up or down phase of a flapping link.
 const FLAP_DURATION: (Micros, Micros) = (Micros::from_millis(50), Micros::from_millis(1_500));
 
@@ -47,8 +46,8 @@ impl World {
             Fault::OneWayCut => self.one_way_links(id),
             _ => self.links_of(id),
         };
-        let random = self.fault_mix.random(fault);
-        let (long, times) = (period(random, CUT_DURATION), random.u32(2..8));
+        let random = self.fault_mix.rng_for(fault);
+        let (long, times) = (period(random, PARTITION_DURATION), random.u32(2..8));
         self.cut_links(fault, &ways);
         let relief = match fault {
             Fault::Flap => FaultEnd::Flap(ways, times),
@@ -65,7 +64,7 @@ impl World {
         if left == 0 || !self.fault_mix.is_active {
             return;
         }
-        let random = self.fault_mix.random(Fault::Flap);
+        let random = self.fault_mix.rng_for(Fault::Flap);
         let (pause, long) = (period(random, FLAP_DURATION), period(random, FLAP_DURATION));
         self.env.schedule_in(pause, Event::CutLinks(ways.clone()));
         let after = Micros(pause.0 + long.0);
@@ -83,7 +82,7 @@ impl World {
     /// Breaks one or all of the connections between node `id` and a random other host.
     pub(super) fn break_random_connection(&mut self, id: NodeId) {
         let others: Vec<NodeId> = self.hosts().filter(|&other| other != id).collect();
-        let random = self.fault_mix.random(Fault::Break);
+        let random = self.fault_mix.rng_for(Fault::Break);
         let (nth, which) = (random.usize(..) % others.len(), random.usize(..));
         let other = others[nth];
         let wires = self.env.network.connections_between(id, other);
@@ -106,7 +105,7 @@ impl World {
 
     /// Returns the links between two random sets of hosts. Sometimes the clients keep access to both sets.
     fn partition_links(&mut self) -> Vec<Route> {
-        let sides = self.fault_mix.random(Fault::Partition).u64(..);
+        let sides = self.fault_mix.rng_for(Fault::Partition).u64(..);
         let side = |host| is_in_mask(sides, host);
         let everywhere = sides >> 63 == 1;
         let cut = |&(from, to): &Route| {
@@ -117,7 +116,7 @@ impl World {
 
     /// Returns the links to cut so that two sets of nodes are connected only through `bridge`.
     fn bridge_links(&mut self, bridge: NodeId) -> Vec<Route> {
-        let sides = self.fault_mix.random(Fault::Bridge).u64(..);
+        let sides = self.fault_mix.rng_for(Fault::Bridge).u64(..);
         let side = |host| is_in_mask(sides, host);
         let whole = |host| host == bridge || host == CLIENT_HOST;
         let cut = |&(from, to): &Route| !whole(from) && !whole(to) && side(from) != side(to);
@@ -126,7 +125,7 @@ impl World {
 
     fn one_way_links(&mut self, id: NodeId) -> Vec<Route> {
         let (there, with) = {
-            let random = self.fault_mix.random(Fault::OneWayCut);
+            let random = self.fault_mix.rng_for(Fault::OneWayCut);
             (random.bool(), random.u64(..))
         };
         let others = self.hosts().filter(|&other| other != id);

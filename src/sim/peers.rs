@@ -1,18 +1,18 @@
 //! Drives a core's [`Peering`](sunstar_peering::Peering), which makes every decision about other nodes.
 
 use sunstar_base::CoreId;
-use sunstar_peering::{Incarnations, Output, ReachedNode, Store};
+use sunstar_peering::{Incarnations, Output, ReachedNode, Storage};
 use sunstar_reactor::{Input, PeerSend};
 
 use super::disk::{Disk, FileName};
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::packet::Packet;
 use super::process::Process;
 use super::sockets::Role;
 use super::turn::IoContext;
 
 impl Process {
-    /// Performs the outputs of the core's `Peering`. Must be called after every change to it.
+    /// Performs the I/O that the core's `Peering` requests. Must be called after every change to the `Peering`.
     pub(super) fn pump_peering(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
         let (me, now) = (self.node, reach.now);
         while let Some(output) = self.core(core).peering.poll() {
@@ -33,7 +33,7 @@ impl Process {
                 Output::Broadcast(news) => {
                     out.trace.log(out.now, || format!("{me} announces {news:?}"));
                     for other in (0..self.core_count()).map(CoreId).filter(|&other| other != core) {
-                        out.post(self.address(other), Queued::PeerUpdate(news.clone()));
+                        out.post(self.address(other), InboxItem::PeerUpdate(news.clone()));
                     }
                 }
                 Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {
@@ -46,7 +46,7 @@ impl Process {
                 Output::MapReceived(epoch, bytes) => {
                     self.core(core).step(now, Input::MapReceived { epoch, bytes: &bytes });
                 }
-                Output::RivalCluster(rival) => self.conflict = Some(rival),
+                Output::RivalCluster(rival) => self.rival_cluster = Some(rival),
             }
         }
     }
@@ -60,7 +60,7 @@ impl Process {
     }
 }
 
-impl Store for Disk {
+impl Storage for Disk {
     fn store(&mut self, text: &str) -> bool {
         if self.is_full() {
             return false;
@@ -71,7 +71,6 @@ impl Store for Disk {
     }
 }
 
-/// Reads the peer incarnations that a node has accepted from its disk.
 pub(super) fn stored(disk: &Disk) -> Incarnations {
     let bytes = disk.read_root_file(FileName::Peers).unwrap_or_default();
     let text = String::from_utf8(bytes).expect("written as text");

@@ -12,24 +12,22 @@ use sunstar_kv::Limits;
 use sunstar_raft::Lease;
 
 use super::gateway::GatewayConfig;
-use super::lasting_fault::Siege;
-use super::shape::Shape;
+use super::lasting_fault::FaultKind;
+use super::shape::Spec;
 use super::workload::Workload;
 
 /// A run's configuration, derived from its seed.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    pub(super) shape: Shape,
+    pub(super) shape: Spec,
     pub(super) workload: Workload,
     /// The Redis clients' workload. It has no clients unless `gateways` is set.
     pub(super) redis_load: Workload,
-    pub(super) gateways: Option<GatewayConfig>,
+    pub(super) gateway_config: Option<GatewayConfig>,
     /// The native clients' options. Each client gets its own seed.
-    pub(super) options: Options,
-    /// How long faults are injected.
-    pub(super) duration: Micros,
-    /// The mean lifetime of a client.
-    pub(super) lifetime: Micros,
+    pub(super) client_options: Options,
+    pub(super) fault_time: Micros,
+    pub(super) client_lifetime: Micros,
     /// How long the cluster stays at its first version, in runs that test an upgrade.
     pub(super) upgrade_after: Option<Micros>,
 }
@@ -37,8 +35,7 @@ pub(super) struct Plan {
 /// The approximate number of commands per run, which dominates the run's cost.
 const COMMANDS_PER_RUN: std::ops::Range<u64> = 300..2_500;
 
-/// The approximate total number of pauses between Redis pipelines in a run.
-const PIPELINE_PAUSES: u64 = 100;
+const PIPELINE_PAUSES_PER_RUN: u64 = 100;
 
 /// The typical and maximum duration of one shard map change in a run with many of them.
 const MAP_CHANGE_TIME: Micros = Micros::from_millis(400);
@@ -68,61 +65,61 @@ impl Plan {
         shape.lanes = random_lane_count(seed);
         let mut habits = Workload::random(&mut random, &shape.map());
         shape.segment_bytes = random_segment_bytes(&mut random, &habits);
-        let duration = Micros::from_secs(random.u64(15..60));
-        habits.pause_us = duration.0 * habits.clients as u64 / random.u64(COMMANDS_PER_RUN);
-        let lifetime = Micros::from_secs(random.u64(5..60));
+        let fault_time = Micros::from_secs(random.u64(15..60));
+        habits.pause_us = fault_time.0 * habits.clients as u64 / random.u64(COMMANDS_PER_RUN);
+        let client_lifetime = Micros::from_secs(random.u64(5..60));
         let options = client_options(&mut random, shape.election_timeout);
-        let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * duration.0)));
-        let (redis_load, gateways) = redis(&mut random, &habits, duration);
-        shape.limits = random_limits(seed, gateways.is_some());
+        let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * fault_time.0)));
+        let (redis_load, gateway_config) = random_redis_setup(&mut random, &habits, fault_time);
+        shape.limits = random_limits(seed, gateway_config.is_some());
         if upgrade_after.is_none() && habits.value_bytes_max < 1_000 {
             maybe_shrink_memory(&mut shape, &mut random);
         }
         shape.gathers_slots =
-            gateways.is_some_and(|it| it.forward) && random.u8(..SINGLE_OWNER_ONE_IN) == 0;
+            gateway_config.is_some_and(|it| it.forwards) && random.u8(..SINGLE_OWNER_ONE_IN) == 0;
         if random.u8(..CPU_WAIT_ONE_IN) == 0 {
             shape.cpu_wait = Micros::from_millis(1);
         }
         if random.bool() {
-            shape.free_bytes = 1 << 40;
+            shape.free_disk_bytes = 1 << 40;
         }
         Self {
             shape,
             workload: habits,
             redis_load,
-            gateways,
-            options,
-            duration,
-            lifetime,
+            gateway_config,
+            client_options: options,
+            fault_time,
+            client_lifetime,
             upgrade_after,
         }
     }
 
     /// Derives the plan of a lasting-fault run, with enough nodes that some groups are unaffected.
-    pub(super) fn for_lasting_fault(seed: u64, kind: Siege) -> Self {
+    pub(super) fn for_lasting_fault(seed: u64, kind: FaultKind) -> Self {
         let mut random = fastrand::Rng::with_seed(seed ^ 0x73_6965_6765);
         let mut shape = random_shape(&mut random);
         let (nodes, groups) = match kind {
-            Siege::Laggard if random.u32(..4) == 0 => (20, 60),
-            Siege::Laggard | Siege::Loss => (8, 8),
-            Siege::Quorum | Siege::Sessions => (3, random.u32(2..=3)),
-            Siege::Link | Siege::Clocks => (random.usize(3..=6), random.u32(2..=5)),
+            FaultKind::Laggard if random.u32(..4) == 0 => (20, 60),
+            FaultKind::Laggard | FaultKind::Loss => (8, 8),
+            FaultKind::Quorum | FaultKind::Sessions => (3, random.u32(2..=3)),
+            FaultKind::Link | FaultKind::Clocks => (random.usize(3..=6), random.u32(2..=5)),
             _ => (7, 7),
         };
         shape.cores = shape.cores.iter().copied().cycle().take(nodes).collect();
         (shape.groups, shape.lanes) = (groups, random_lane_count(seed));
         (shape.segment_bytes, shape.lossy_links) = (2 << 20, false);
         let mut workload = Workload::random(&mut random, &shape.map());
-        let duration = Micros::from_secs(random.u64(20..30));
-        workload.pause_us = duration.0 * workload.clients as u64 / COMMANDS_PER_RUN.start;
+        let fault_time = Micros::from_secs(random.u64(20..30));
+        workload.pause_us = fault_time.0 * workload.clients as u64 / COMMANDS_PER_RUN.start;
         let mut options = client_options(&mut random, shape.election_timeout);
         (options.request_timeout, options.connect_timeout) =
             (shape.election_timeout, shape.election_timeout);
         // Keep the timeout short: a write of unknown outcome is retried only at the same group, even if that group is lost.
         options.operation_timeout = Micros::from_secs(4);
-        let (redis_load, gateways) = redis(&mut random, &workload, duration);
-        shape.limits = random_limits(seed, gateways.is_some());
-        if kind == Siege::Memory {
+        let (redis_load, gateway_config) = random_redis_setup(&mut random, &workload, fault_time);
+        shape.limits = random_limits(seed, gateway_config.is_some());
+        if kind == FaultKind::Memory {
             // The probe of expired-key removal sets thousands of keys in one transaction.
             shape.limits = Limits { work_max: 16_000_000, ..shape.limits };
             set_reply_max(&mut shape.limits, 64 << 10);
@@ -132,10 +129,10 @@ impl Plan {
             shape,
             workload,
             redis_load,
-            gateways,
-            options,
-            duration,
-            lifetime: duration,
+            gateway_config,
+            client_options: options,
+            fault_time,
+            client_lifetime: fault_time,
             upgrade_after: None,
         }
     }
@@ -148,43 +145,44 @@ impl Plan {
     }
 
     /// Spreads the slots over `groups` groups from the start, and adds non-cluster Redis clients.
-    pub(super) fn spread_over(&mut self, groups: u32) {
+    pub(super) fn spread_over_groups(&mut self, groups: u32) {
         (self.shape.groups, self.shape.gathers_slots) = (groups, false);
         self.add_plain_clients();
     }
 
     fn add_plain_clients(&mut self) {
-        let timeout = self.gateways.map_or(Micros::from_secs(4), |it| it.timeout);
-        (self.gateways, self.upgrade_after) =
-            (Some(GatewayConfig { forward: true, timeout }), None);
+        let timeout = self.gateway_config.map_or(Micros::from_secs(4), |it| it.timeout);
+        (self.gateway_config, self.upgrade_after) =
+            (Some(GatewayConfig { forwards: true, timeout }), None);
         self.shape.limits.work_max = self.shape.limits.work_max.max(COLLECTIONS_WORK_LIMIT);
-        self.duration = Micros::from_secs(15);
-        self.redis_load = self.workload.for_redis(2, 2 * self.duration.0 / PIPELINE_PAUSES);
+        self.fault_time = Micros::from_secs(15);
+        self.redis_load =
+            self.workload.for_redis(2, 2 * self.fault_time.0 / PIPELINE_PAUSES_PER_RUN);
     }
 
     /// Adds spare nodes, and enough time for many automatic steps.
     pub(super) fn make_supervised(&mut self) {
         self.shape.cores = self.shape.cores.iter().copied().cycle().take(6).collect();
-        (self.shape.groups, self.duration) = (self.shape.groups.max(2), Micros::from_secs(60));
+        (self.shape.groups, self.fault_time) = (self.shape.groups.max(2), Micros::from_secs(60));
     }
 
     /// Makes the run long and large enough for `changes` shard map changes.
     pub(super) fn extend_for_map_changes(&mut self, changes: u64) {
         self.shape.groups = self.shape.groups.max(2);
-        self.duration = Micros(changes * MAP_CHANGE_TIME_MAX.0);
+        self.fault_time = Micros(changes * MAP_CHANGE_TIME_MAX.0);
         let expected = changes * MAP_CHANGE_TIME.0;
         self.workload.pause_us =
             expected * self.workload.clients as u64 / (COMMANDS_PER_RUN.end + 3 * changes);
         self.redis_load.pause_us =
-            expected * self.redis_load.clients as u64 / (PIPELINE_PAUSES + changes);
+            expected * self.redis_load.clients as u64 / (PIPELINE_PAUSES_PER_RUN + changes);
     }
 }
 
-fn random_shape(random: &mut fastrand::Rng) -> Shape {
+fn random_shape(random: &mut fastrand::Rng) -> Spec {
     let nodes = if random.u32(0..4) == 0 { 5 } else { 3 };
     let groups = random.u32(1..=4);
     let election_timeout = Micros::from_millis(random.u64(3..=10) * 100);
-    let mut shape = Shape::small(nodes, groups);
+    let mut shape = Spec::small(nodes, groups);
     let cores_max = [1, 1, 2, 3][random.usize(0..4)];
     shape.cores = (0..nodes).map(|_| random.u16(1..=cores_max)).collect();
     shape.election_timeout = election_timeout;
@@ -231,7 +229,7 @@ fn set_reply_max(limits: &mut Limits, bytes: usize) {
     limits.inline_reply_bytes_max = limits.inline_reply_bytes_max.min(bytes);
 }
 
-fn maybe_shrink_memory(shape: &mut Shape, random: &mut fastrand::Rng) {
+fn maybe_shrink_memory(shape: &mut Spec, random: &mut fastrand::Rng) {
     if random.u8(..LOW_MEMORY_ONE_IN) == 0 {
         shape.memory_max = random.u64(512..768) << 10;
         set_reply_max(&mut shape.limits, 16 << 10);
@@ -241,16 +239,16 @@ fn maybe_shrink_memory(shape: &mut Shape, random: &mut fastrand::Rng) {
 }
 
 /// Picks the Redis workload and gateway settings. Half of the runs have Redis clients.
-fn redis(
+fn random_redis_setup(
     random: &mut fastrand::Rng,
     habits: &Workload,
     stormy: Micros,
 ) -> (Workload, Option<GatewayConfig>) {
     let clients = if random.bool() { random.usize(2..=4) } else { 0 };
     let gateways =
-        GatewayConfig { forward: random.bool(), timeout: Micros::from_secs(random.u64(1..=4)) };
+        GatewayConfig { forwards: random.bool(), timeout: Micros::from_secs(random.u64(1..=4)) };
     (
-        habits.for_redis(clients, stormy.0 * clients as u64 / PIPELINE_PAUSES),
+        habits.for_redis(clients, stormy.0 * clients as u64 / PIPELINE_PAUSES_PER_RUN),
         (clients > 0).then_some(gateways),
     )
 }
@@ -282,7 +280,7 @@ fn client_options(random: &mut fastrand::Rng, election_timeout: Micros) -> Optio
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { shape, workload, options, duration, .. } = self;
+        let Self { shape, workload, client_options, fault_time, .. } = self;
         let cores: Vec<String> = shape.cores.iter().map(u16::to_string).collect();
         write!(
             f,
@@ -303,12 +301,12 @@ impl fmt::Display for Plan {
             workload.keys().count(),
             workload.clients,
             workload.outstanding_max,
-            options.operation_timeout.0 / 1_000,
-            duration.0 / 1_000_000,
+            client_options.operation_timeout.0 / 1_000,
+            fault_time.0 / 1_000_000,
             if shape.lossy_links { ", harsh links" } else { "" },
-            match self.gateways {
+            match self.gateway_config {
                 Some(_) if shape.gathers_slots => ", forwarded Redis clients, gathered slots",
-                Some(GatewayConfig { forward: true, .. }) => ", forwarded Redis clients",
+                Some(GatewayConfig { forwards: true, .. }) => ", forwarded Redis clients",
                 Some(_) => ", redirected Redis clients",
                 None => "",
             },

@@ -18,14 +18,12 @@ use super::world::World;
 /// The deadline of a write that must succeed: five seconds of slot downtime, and five for the client to find the slot.
 const WRITE_TIMEOUT: Micros = Micros::from_secs(10);
 
-/// The tolerated error of a key's expiry time.
 const TTL_TOLERANCE: Micros = Micros::from_millis(100);
 
 /// The number of keys that expire at once (far more than one log entry removes), and the deadline for their removal.
-const EXPIRING_KEYS: usize = 4_000;
+const EXPIRING_KEY_COUNT: usize = 4_000;
 const CLEANUP_TIMEOUT: Micros = Micros::from_millis(400);
 
-/// The guarantee that a probe checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Guarantee {
     Availability,
@@ -42,13 +40,12 @@ pub(super) type Violation = (&'static str, String);
 pub(super) struct Probe {
     guarantee: Guarantee,
     /// Other clients' keys, in whose slots the probe puts its own keys.
-    other_keys: Vec<Vec<u8>>,
+    workload_keys: Vec<Vec<u8>>,
     /// The key of the current check. It is never reused, since a request of unknown outcome may execute at any time.
     key: Vec<u8>,
     step: Step,
     /// When the next request is due; `None` while one is in flight.
-    next_at: Option<Time>,
-    /// When the last request was sent.
+    due_at: Option<Time>,
     sent_at: Time,
     random: fastrand::Rng,
 }
@@ -56,7 +53,7 @@ pub(super) struct Probe {
 /// The probe's current or next request.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A write that checks availability. Its deadline counts from `since`, when its slot had to be available.
+    /// A write that checks availability. Its deadline counts from `required_since`, when its slot had to be available.
     Write {
         required_since: Time,
     },
@@ -73,7 +70,7 @@ enum Step {
     Watch {
         exists: bool,
     },
-    Interfere {
+    InterfereWithWatch {
         exists: bool,
         version: Vec<u8>,
         changes_key: bool,
@@ -83,58 +80,58 @@ enum Step {
         key_changed: bool,
     },
     SetExpiringKeys,
-    Count,
+    CountKeys,
 }
 
 impl Probe {
     pub(super) fn new(
         guarantee: Guarantee,
-        other_keys: Vec<Vec<u8>>,
+        workload_keys: Vec<Vec<u8>>,
         world: &World,
         random: fastrand::Rng,
     ) -> Self {
         let (key, step, now) = (Vec::new(), Step::CreateKey, world.now());
         let mut witness =
-            Self { guarantee, other_keys, key, step, next_at: Some(now), sent_at: now, random };
+            Self { guarantee, workload_keys, key, step, due_at: Some(now), sent_at: now, random };
         witness.step = witness.start_check(world);
         witness
     }
 
     pub(super) const fn deadline(&self) -> Option<Time> {
-        self.next_at
+        self.due_at
     }
 
     /// Returns the next request if it is due: its key, its command, and whether it only reads.
     pub(super) fn poll_request(&mut self, now: Time) -> Option<(Vec<u8>, Vec<u8>, bool)> {
-        self.next_at.take_if(|at| *at <= now)?;
+        self.due_at.take_if(|at| *at <= now)?;
         self.sent_at = now;
         let key = &self.key[..];
         let (set, delete) = (call_of([b"SET", key, b"v"]), call_of([b"DEL", key]));
         let call = match &self.step {
             Step::Write { .. }
             | Step::CreateKey
-            | Step::Interfere { exists: true, changes_key: true, .. } => set,
+            | Step::InterfereWithWatch { exists: true, changes_key: true, .. } => set,
             Step::Set { ttl, .. } => {
                 call_of([b"SET", key, b"v", b"PX", (ttl.0 / 1_000).to_string().as_bytes()])
             }
             Step::Get { .. } => call_of([b"GET", key]),
             Step::Watch { .. } => call_of([b"WATCH", key]),
-            Step::Interfere { exists: false, changes_key: true, .. } => {
+            Step::InterfereWithWatch { exists: false, changes_key: true, .. } => {
                 call_of([&b"EXEC"[..], b"0", &set, &delete])
             }
             // The key's value `v` already has bit 0 clear, so this `SETBIT` does not modify the watched key.
-            Step::Interfere { exists: true, .. } => call_of([b"SETBIT", key, b"0", b"0"]),
-            Step::Interfere { .. } => delete,
+            Step::InterfereWithWatch { exists: true, .. } => call_of([b"SETBIT", key, b"0", b"0"]),
+            Step::InterfereWithWatch { .. } => delete,
             Step::Exec { version, .. } => call_of([b"EXEC", &b"1"[..], key, version, &delete]),
             Step::SetExpiringKeys => {
                 let name = |number: usize| [key, number.to_string().as_bytes()].concat();
-                let sets =
-                    (0..EXPIRING_KEYS).map(|it| call_of([b"SET", &name(it)[..], b"", b"PX", b"1"]));
+                let sets = (0..EXPIRING_KEY_COUNT)
+                    .map(|it| call_of([b"SET", &name(it)[..], b"", b"PX", b"1"]));
                 call_of([b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(sets))
             }
-            Step::Count => call_of(["COUNTSLOT"]),
+            Step::CountKeys => call_of(["COUNTSLOT"]),
         };
-        Some((self.key.clone(), call, matches!(self.step, Step::Get { .. } | Step::Count)))
+        Some((self.key.clone(), call, matches!(self.step, Step::Get { .. } | Step::CountKeys)))
     }
 
     /// Fails if a write that must succeed is overdue.
@@ -148,7 +145,7 @@ impl Probe {
             return Ok(());
         }
         let (holder, owner) =
-            (world.invariants.owners.serving_group(slot), world.map().group_of(slot));
+            (world.invariants.slot_owners.serving_group(slot), world.map().group_of(slot));
         let detail = format!("{slot} is with {holder:?}, for {owner}\n{}", world.describe());
         Err(("a slot takes no write while a fault lasts elsewhere", detail))
     }
@@ -179,7 +176,7 @@ impl Probe {
                 let moving = Micros(self.slot_downtime(world).0 - prior_downtime.0);
                 if self.sent_at > last + moving + TTL_TOLERANCE {
                     return Err(
-                        self.failure("a key is read after its time", self.sent_at.since(last))
+                        self.violation("a key is read after its time", self.sent_at.since(last))
                     );
                 }
                 // Read more often near the expiry time, where errors show.
@@ -189,40 +186,42 @@ impl Probe {
             }
             (Step::Get { expiry_range: (first, _), .. }, Some(Reply::Null)) => {
                 if now + TTL_TOLERANCE < first {
-                    return Err(self.failure("a key is gone before its time", first.since(now)));
+                    return Err(self.violation("a key is gone before its time", first.since(now)));
                 }
                 self.start_check(world)
             }
             (Step::CreateKey, Some(Reply::Simple(_))) => Step::Watch { exists: true },
             (Step::Watch { exists }, Some(Reply::Array(signs))) => match &signs[..] {
-                [Reply::Bulk(version)] => Step::Interfere {
+                [Reply::Bulk(version)] => Step::InterfereWithWatch {
                     exists,
                     version: version.clone(),
                     changes_key: self.random.bool(),
                 },
-                _ => return Err(self.failure("a watched key has no sign", signs)),
+                _ => return Err(self.violation("a watched key has no sign", signs)),
             },
-            (Step::Interfere { version, changes_key, .. }, _) => {
+            (Step::InterfereWithWatch { version, changes_key, .. }, _) => {
                 Step::Exec { version, key_changed: changes_key }
             }
             (Step::Exec { .. }, reply) => {
-                return Err(self.failure("a transaction misjudges its watched key", reply));
+                return Err(self.violation("a transaction misjudges its watched key", reply));
             }
             (Step::SetExpiringKeys, Some(Reply::Array(_))) => {
                 next_at = now + CLEANUP_TIMEOUT;
-                Step::Count
+                Step::CountKeys
             }
             // The cleanup check runs only once, before any fault.
-            (Step::Count, Some(Reply::Integer(0))) => return Ok(()),
-            (Step::Count, reply) => return Err(self.failure("expired keys pile up", reply)),
-            (_, reply) => return Err(self.failure("a call has a reply that is none to it", reply)),
+            (Step::CountKeys, Some(Reply::Integer(0))) => return Ok(()),
+            (Step::CountKeys, reply) => return Err(self.violation("expired keys pile up", reply)),
+            (_, reply) => {
+                return Err(self.violation("a call has a reply that is none to it", reply));
+            }
         };
-        self.next_at = Some(next_at);
+        self.due_at = Some(next_at);
         Ok(())
     }
 
     fn start_check(&mut self, world: &World) -> Step {
-        self.key = sibling_key(&self.other_keys[self.random.usize(..self.other_keys.len())]);
+        self.key = sibling_key(&self.workload_keys[self.random.usize(..self.workload_keys.len())]);
         self.key.extend_from_slice(format!("{:x}.", self.random.u64(..)).as_bytes());
         match self.guarantee {
             Guarantee::Availability => Step::Write { required_since: world.now() },
@@ -242,10 +241,10 @@ impl Probe {
     }
 
     fn slot_downtime(&self, world: &World) -> Micros {
-        world.invariants.owners.total_downtime(self.slot())
+        world.invariants.slot_owners.total_downtime(self.slot())
     }
 
-    fn failure(&self, what: &'static str, seen: impl std::fmt::Debug) -> Violation {
+    fn violation(&self, what: &'static str, seen: impl std::fmt::Debug) -> Violation {
         (what, format!("{} in {}, {:?}: {seen:?}", self.key.escape_ascii(), self.slot(), self.step))
     }
 }

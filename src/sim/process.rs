@@ -12,7 +12,7 @@ use super::costs::SentTraffic;
 use super::environment::Environment;
 use super::event::{CoreAddress, Event, Pid};
 use super::hardware::InputMeter;
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::network::WireId;
 use super::sockets::Socket;
 use super::turn::IoContext;
@@ -20,10 +20,8 @@ use super::turn::IoContext;
 /// The tick intervals of a busy and of an idle process.
 const TICK_INTERVAL: Micros = Micros::from_millis(10);
 const IDLE_TICK_INTERVAL: Micros = Micros::from_millis(40);
-/// A core's maximum wake-up latency, in µs.
 const WAKE_MICROS_MAX: u64 = 20;
 
-/// A running process.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub(super) struct Process {
@@ -32,7 +30,6 @@ pub(super) struct Process {
     pub(super) incarnation: Incarnation,
     cores: Vec<Core>,
     pub(super) sockets: VecMap<WireId, Socket>,
-    /// Whether any core has done work since the last tick.
     worked_since_tick: bool,
     /// Whether the process is paused, as by SIGSTOP. Incoming data waits in its sockets.
     is_paused: bool,
@@ -42,19 +39,17 @@ pub(super) struct Process {
     /// Whether the queues between cores are full, so that client commands cannot be forwarded.
     pub(super) core_queues_full: bool,
     pub(super) sent_traffic: SentTraffic,
-    /// See `Shape::free_bytes`.
+    /// See `Spec::free_disk_bytes`.
     pub(super) free_bytes: u64,
     /// This process has formatted its disk.
     pub(super) has_formatted: bool,
-    /// A conflicting cluster that this process has discovered, and must yield to.
-    pub(super) conflict: Option<RivalCluster>,
+    /// A conflicting cluster that this process has discovered, and that takes precedence over its own cluster.
+    pub(super) rival_cluster: Option<RivalCluster>,
 }
 
-/// One simulated core, with its reactor and inbox.
 pub(super) struct Core {
     pub(super) reactor: Reactor,
-    /// The inputs for the core's next event-loop turn.
-    pub(super) inbox: Vec<Queued>,
+    pub(super) inbox: Vec<InboxItem>,
     pub(super) is_turn_scheduled: bool,
     /// Whether the reactor has received input since its last event-loop turn.
     pub(super) has_input: bool,
@@ -65,12 +60,11 @@ pub(super) struct Core {
     pub(super) peering: Peering<WireId>,
     /// The core's gateway, in runs with Redis clients.
     pub(super) transport: Option<Transport<WireId>>,
-    /// The deadlines of native clients' handshakes.
-    pub(super) handshakes: Deadlines<WireId>,
+    pub(super) handshake_deadlines: Deadlines<WireId>,
     /// The core's input counters, in runs with `Hardware` limits.
-    pub(super) meter: Option<InputMeter>,
+    pub(super) input_meter: Option<InputMeter>,
     /// The number of event-loop turns so far, and its value when the gateway's view of the leaders was last checked.
-    pub(super) turns: u64,
+    pub(super) turn_count: u64,
     pub(super) view_checked_turn: Option<u64>,
 }
 
@@ -91,7 +85,7 @@ impl Process {
             sent_traffic: SentTraffic::default(),
             free_bytes: 0,
             has_formatted: false,
-            conflict: None,
+            rival_cluster: None,
         }
     }
 
@@ -104,7 +98,7 @@ impl Process {
     }
 
     pub(super) fn input_meters(&mut self) -> impl Iterator<Item = &mut InputMeter> {
-        self.cores.iter_mut().filter_map(|core| core.meter.as_mut())
+        self.cores.iter_mut().filter_map(|core| core.input_meter.as_mut())
     }
 
     /// Returns the `Peering` of core 0, which monitors the other nodes and tracks their incarnations.
@@ -121,13 +115,13 @@ impl Process {
     }
 
     /// Adds an item to a core's inbox, and wakes the core.
-    pub(super) fn push(&mut self, out: &mut Environment, core: CoreId, letter: Queued) {
+    pub(super) fn push(&mut self, out: &mut Environment, core: CoreId, letter: InboxItem) {
         self.core(core).inbox.push(letter);
         self.wake(out, core);
     }
 
     /// Sends an item to every core: directly to core 0, and with the inter-core delay to the others.
-    pub(super) fn broadcast(&mut self, out: &mut Environment, letter: impl Fn() -> Queued) {
+    pub(super) fn broadcast(&mut self, out: &mut Environment, letter: impl Fn() -> InboxItem) {
         for core in (1..self.core_count()).map(CoreId) {
             out.post(self.address(core), letter());
         }
@@ -227,15 +221,15 @@ impl Core {
             tick_is_due: false,
             peering,
             transport,
-            handshakes: Deadlines::default(),
-            meter: None,
-            turns: 0,
+            handshake_deadlines: Deadlines::default(),
+            input_meter: None,
+            turn_count: 0,
             view_checked_turn: None,
         }
     }
 
     pub(super) fn step(&mut self, now: Time, input: Input<'_>) {
-        if let Some(intake) = &mut self.meter {
+        if let Some(intake) = &mut self.input_meter {
             intake.record(&input);
         }
         self.reactor.step(now, input);

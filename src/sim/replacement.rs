@@ -12,7 +12,7 @@ use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
 
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::world::World;
 
 /// The request ID bit that marks admin requests for node replacement.
@@ -55,7 +55,7 @@ impl Replacements {
 
 impl World {
     /// Advances the replacement of a node's disk, and returns whether it is complete.
-    pub(super) fn replace(&mut self, node: NodeId) -> bool {
+    pub(super) fn replace_disk(&mut self, node: NodeId) -> bool {
         let process = self.nodes.get(&node).and_then(|node| node.process.as_ref());
         let Some(incarnation) = process.map(|process| process.incarnation) else { return false };
         let groups = self.env.map.all_groups().filter(|group| group.members.contains(&node));
@@ -71,7 +71,7 @@ impl World {
         if !self.readmit_at_any_node(node, incarnation) {
             return false;
         }
-        // Wait until all nodes know the new disk. If the only one that knew it were lost, the rest would reject a voter.
+        // Wait until all nodes accept the new disk. If only one did and was then lost, the others would reject a voter.
         let mut others = self.nodes.values().filter(|other| other.id != node);
         others.all(|other| other.has_readmitted(node, incarnation))
             && groups.iter().all(|&group| self.repairs.replacements.is_voter(group, node))
@@ -89,7 +89,7 @@ impl World {
     /// Records the groups' responses to replacement requests.
     pub(super) fn collect_memberships(&mut self) {
         for node in self.nodes.values_mut() {
-            for answer in node.answers.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0)
+            for answer in node.replies.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0)
             {
                 if let AdminOutcome::Group(Ok(members)) = answer.answer {
                     self.repairs.replacements.record_members(members);
@@ -98,7 +98,6 @@ impl World {
         }
     }
 
-    /// Sends an admin request for `group` to a random running node.
     pub(super) fn send_group_request(&mut self, group: GroupId, operation: GroupOperation) {
         let running: Vec<NodeId> =
             self.nodes.values().filter(|node| node.process.is_some()).map(|node| node.id).collect();
@@ -108,6 +107,6 @@ impl World {
         let Some(process) = process else { return };
         let core = ShardMap::home_core(group, process.core_count());
         let ticket = REQUEST_ID_TAG | u64::from(group.0);
-        process.push(env, core, Queued::Input(Input::AdminGroup { ticket, group, operation }));
+        process.push(env, core, InboxItem::Input(Input::AdminGroup { ticket, group, operation }));
     }
 }

@@ -6,8 +6,8 @@ use sunstar_placement::{GroupUsage, NodeState, RangeUsage, ShardMap, SlotRange};
 use crate::process::Process;
 
 /// The slots per reported range, and the number of low slots reported as large so that the nodes' sizes differ.
-const SLOTS: u16 = 512;
-const LARGE_SLOTS: u16 = 2_048;
+const SLOTS_PER_RANGE: u16 = 512;
+const LARGE_SLOT_COUNT: u16 = 2_048;
 
 /// The state of a node with default settings and ample memory.
 pub(crate) fn node_report(process: &Process, map: &ShardMap, now: Time) -> NodeState {
@@ -37,12 +37,14 @@ pub(crate) fn node_report(process: &Process, map: &ShardMap, now: Time) -> NodeS
 
 fn range_usages(group: GroupId, ranges: &[SlotRange]) -> Vec<RangeUsage> {
     let part = |(first, last): (u16, u16)| {
-        let weight = if first < LARGE_SLOTS { 1_024 } else { 128 };
+        let weight = if first < LARGE_SLOT_COUNT { 1_024 } else { 128 };
         RangeUsage { run: (first, last), bytes: u64::from(last - first + 1) * weight, commands: 0 }
     };
     let owned = ranges.iter().copied().filter(|range| range.2 == group);
     let runs = owned.flat_map(|(first, last, _)| {
-        (first..=last).step_by(SLOTS.into()).map(move |at| (at, last.min(at + SLOTS - 1)))
+        (first..=last)
+            .step_by(SLOTS_PER_RANGE.into())
+            .map(move |at| (at, last.min(at + SLOTS_PER_RANGE - 1)))
     });
     runs.map(part).collect()
 }

@@ -10,7 +10,7 @@
 //! Cross-group transactions, if any, continue for a while on the settled cluster, with injected commit delays.
 //!
 //! Safety is checked throughout: by the server's assertions, by the world after each turn, by clients with every
-//! outcome, and by the history in the end. A `Siege` run also requires service during its fault. Afterwards: within ten
+//! outcome, and by the history in the end. A `FaultKind` run also requires service during its fault. Afterwards: within ten
 //! election timeouts each group takes a write, every command gets an outcome, and in the end all replicas hold the
 //! same, and every slot is where the newest shard map has it.
 
@@ -34,11 +34,12 @@ use self::spreading::LoadReporter;
 use self::supervision::StateReporter;
 use self::trials::{LimitTester, TAGS};
 use super::client::{Client, Records};
-use super::faults::{Counts, Fault};
-use super::lasting_fault::{LastingFaultInjector, Siege};
+use super::faults::{Fault, FaultCounts};
+use super::lasting_fault::{FaultKind, LastingFaultInjector};
 use super::plan::Plan;
 use super::redis::{
-    Bank, Checker, CollectionClients, Fuzzers, HalfCloseClients, RedisClient, Results, Scripts,
+    Bank, CollectionClients, Fuzzers, HalfCloseClients, PipelineChecker, RedisClient, Results,
+    ScriptClient,
 };
 use super::verdict::{CommandCounts, Failure, Limits, Report};
 use super::workload::UNKNOWN_WRITES_MAX;
@@ -58,7 +59,7 @@ pub struct Monitor<'a> {
     /// Whether to generate trace lines, which slows the run down.
     pub trace: bool,
     /// The callback for every update.
-    pub hook: &'a mut dyn FnMut(RunUpdate),
+    pub on_update: &'a mut dyn FnMut(RunUpdate),
 }
 
 /// Runs the simulation of `seed` within `limits`.
@@ -68,7 +69,7 @@ pub struct Monitor<'a> {
 pub fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
     sunstar_lua::close_interpreters();
     if limits.lives {
-        return crate::lives::run(seed, limits, watch);
+        return crate::lives::run_lifecycle(seed, limits, watch);
     }
     let limits = &Limits { siege: limits.siege.map(|kind| kind.resolve(seed)), ..limits.clone() };
     let mut plan = limits
@@ -84,10 +85,10 @@ pub fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
         plan.make_supervised();
     }
     if let Some(groups) = limits.groups {
-        plan.spread_over(groups);
+        plan.spread_over_groups(groups);
     }
     if limits.sparse {
-        plan.shape.make_sparse();
+        plan.shape.disable_full_mesh();
     }
     let mut run = Run::new(seed, plan, limits, watch);
     let failure = run.run_phases().err();
@@ -101,11 +102,11 @@ struct Run<'a, 'b> {
     world: World,
     clients: VecMap<u64, Client>,
     redis_clients: VecMap<u64, RedisClient>,
-    collections: CollectionClients,
-    closers: HalfCloseClients,
-    scripts: Option<Scripts>,
+    collection_clients: CollectionClients,
+    half_close_clients: HalfCloseClients,
+    script_client: Option<ScriptClient>,
     bank: Bank,
-    pipelines: Checker,
+    pipeline_checker: PipelineChecker,
     fuzzers: Fuzzers,
     load_reporter: LoadReporter,
     state_reporter: StateReporter,
@@ -120,12 +121,11 @@ struct Run<'a, 'b> {
     records: Records,
     /// The number of `records` already counted in `unknown_writes`.
     records_counted: usize,
-    /// Writes of unknown outcome, by key.
+    /// The number of writes of unknown outcome, by key.
     unknown_writes: BTreeMap<Vec<u8>, usize>,
     /// The generator for the clients' lifetimes and seeds.
     random: fastrand::Rng,
-    /// When faults stopped.
-    healed_at: Time,
+    faults_stopped_at: Time,
     /// The injector of the lasting fault, while that fault is active.
     lasting_fault: Option<LastingFaultInjector>,
 }
@@ -133,8 +133,7 @@ struct Run<'a, 'b> {
 /// The ID of the run's own timer. Clients use the other IDs.
 const RUN_TIMER: u64 = 0;
 
-/// The client number of the Redis connections that send limit tests.
-const TESTER: u64 = 1;
+const LIMIT_TEST_CLIENT: u64 = 1;
 
 /// The end time of clients that only the run itself terminates.
 const NEVER: Time = Time(u64::MAX / 2);
@@ -148,10 +147,10 @@ const ELECTION_TIMEOUTS_MAX: u64 = 10;
 impl<'a, 'b> Run<'a, 'b> {
     fn new(seed: u64, plan: Plan, limits: &'a Limits, observer: &'a mut Monitor<'b>) -> Self {
         let mut world = World::new(seed, plan.shape.clone());
-        world.env.gateways = plan.gateways;
+        world.env.gateways = plan.gateway_config;
         world.env.commit_delays.ends_at = commit_delays_end(&plan, limits);
-        world.add_slots(plan.workload.keys().chain(plan.redis_load.keys()).map(Slot::of_key));
-        world.add_slots(TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
+        world.track_slots(plan.workload.keys().chain(plan.redis_load.keys()).map(Slot::of_key));
+        world.track_slots(TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);
         }
@@ -168,24 +167,27 @@ impl<'a, 'b> Run<'a, 'b> {
             world,
             clients: VecMap::new(),
             redis_clients: VecMap::new(),
-            collections: CollectionClients::default(),
-            closers: HalfCloseClients::default(),
-            scripts: None,
+            collection_clients: CollectionClients::default(),
+            half_close_clients: HalfCloseClients::default(),
+            script_client: None,
             bank: Bank::default(),
-            pipelines: Checker::default(),
+            pipeline_checker: PipelineChecker::default(),
             fuzzers: Fuzzers::default(),
             load_reporter: LoadReporter::default(),
             state_reporter: StateReporter::default(),
             bank_pause_us: None,
-            tester: LimitTester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
+            tester: LimitTester::new(
+                LIMIT_TEST_CLIENT,
+                fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73),
+            ),
             observations: Results::default(),
-            next_client: TESTER + 1,
+            next_client: LIMIT_TEST_CLIENT + 1,
             is_load_on: false,
             records: Records::new(),
             records_counted: 0,
             unknown_writes: BTreeMap::new(),
             random: fastrand::Rng::with_seed(seed ^ 0x006c_6976_6573),
-            healed_at: Time(0),
+            faults_stopped_at: Time(0),
             lasting_fault: None,
         }
     }
@@ -196,7 +198,7 @@ impl<'a, 'b> Run<'a, 'b> {
             Some(kind) => self.run_lasting_fault(kind)?,
             None => self.run_fault_phase()?,
         }
-        if self.limits.siege == Some(Siege::Loss) {
+        if self.limits.siege == Some(FaultKind::Loss) {
             self.drain_clients()?;
             return self.check_history();
         }
@@ -216,9 +218,8 @@ impl<'a, 'b> Run<'a, 'b> {
         self.check_history()
     }
 
-    /// Runs the clients under random faults.
     fn run_fault_phase(&mut self) -> Result<(), Failure> {
-        let stormy = Time(self.plan.duration.0);
+        let stormy = Time(self.plan.fault_time.0);
         let faults = self.limits.faults_until.map_or(stormy, |until| Time(until.0).min(stormy));
         self.is_load_on = true;
         if let Some(changes) = self.limits.map_changes {
@@ -230,7 +231,7 @@ impl<'a, 'b> Run<'a, 'b> {
             self.run_until(faults)?;
         }
         self.world.heal();
-        self.healed_at = self.world.now();
+        self.faults_stopped_at = self.world.now();
         if self.limits.map_changes.is_some() {
             return Ok(());
         }
@@ -260,7 +261,7 @@ impl<'a, 'b> Run<'a, 'b> {
                 }
             }
             if self.lasting_fault.is_some() {
-                self.check_service()?;
+                self.check_availability()?;
             }
             self.maintain_clients()?;
             self.drive_trials()?;
@@ -284,11 +285,10 @@ impl<'a, 'b> Run<'a, 'b> {
         self.poll_client(number)
     }
 
-    /// Performs a native client's due work.
     fn poll_client(&mut self, number: u64) -> Result<(), Failure> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
         let habits = self.is_load_on.then_some(&self.plan.workload);
-        client.serve(habits, &mut self.world, &mut self.records)?;
+        client.run_due_work(habits, &mut self.world, &mut self.records)?;
         self.collect_native_trials(number)
     }
 
@@ -308,12 +308,14 @@ impl<'a, 'b> Run<'a, 'b> {
         self.drive_supervision();
         self.maintain_redis_clients();
         while self.is_load_on && self.clients.len() < self.plan.workload.clients {
-            let lifetime = self.random.u64(0..=2 * self.plan.lifetime.0);
-            let number = self.add_client(self.plan.options, now + Micros(lifetime));
+            let lifetime = self.random.u64(0..=2 * self.plan.client_lifetime.0);
+            let number = self.add_client(self.plan.client_options, now + Micros(lifetime));
             self.client(number).activate();
             self.poll_client(number)?;
         }
-        if self.is_load_on && self.random.u64(0..=self.plan.lifetime.0 / ROUND_INTERVAL.0) == 0 {
+        if self.is_load_on
+            && self.random.u64(0..=self.plan.client_lifetime.0 / ROUND_INTERVAL.0) == 0
+        {
             return self.stop_random_client(now);
         }
         Ok(())
@@ -333,19 +335,18 @@ impl<'a, 'b> Run<'a, 'b> {
         self.records_counted = self.records.len();
     }
 
-    /// Shuts down a random client gracefully.
     fn stop_random_client(&mut self, now: Time) -> Result<(), Failure> {
         let nth = self.random.usize(0..self.clients.len());
         let mut busy = self.clients.iter_mut().filter(|(_, client)| client.is_active());
         let Some((&number, client)) = busy.nth(nth) else { return Ok(()) };
-        client.shut_down(now, now + self.plan.options.request_timeout);
+        client.shut_down(now, now + self.plan.client_options.request_timeout);
         self.poll_client(number)
     }
 
     /// Fails if a command has no outcome long after its deadline, which no server fault excuses.
     fn check_overdue(&self, now: Time) -> Result<(), Failure> {
         let patience = self.command_time_max();
-        let oldest = self.clients.values().filter_map(|client| client.outstanding().next());
+        let oldest = self.clients.values().filter_map(|client| client.pending_commands().next());
         match oldest.into_iter().find(|begun| begun.invoked + patience < now) {
             None => Ok(()),
             Some(begun) => {
@@ -359,7 +360,7 @@ impl<'a, 'b> Run<'a, 'b> {
     /// along with later commands.
     fn command_time_max(&self) -> Micros {
         let bound = self.election_timeouts(ELECTION_TIMEOUTS_MAX);
-        Micros(2 * self.plan.options.operation_timeout.0.max(2 * bound.0) + 1_000_000)
+        Micros(2 * self.plan.client_options.operation_timeout.0.max(2 * bound.0) + 1_000_000)
     }
 
     fn add_client(&mut self, options: Options, ends_at: Time) -> u64 {
@@ -395,9 +396,9 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Sends the current time and the new trace lines to the observer.
     fn notify_observer(&mut self) {
-        (self.observer.hook)(RunUpdate::Elapsed(Micros(self.world.now().0)));
+        (self.observer.on_update)(RunUpdate::Elapsed(Micros(self.world.now().0)));
         for line in self.world.take_trace() {
-            (self.observer.hook)(RunUpdate::TraceLine(line));
+            (self.observer.on_update)(RunUpdate::TraceLine(line));
         }
     }
 
@@ -420,14 +421,14 @@ impl<'a, 'b> Run<'a, 'b> {
             seed,
             shape: self.plan.to_string(),
             simulated: Micros(self.world.now().0),
-            stormy: Micros(self.healed_at.0),
-            faults: counts_by_name(&self.world.faults()),
+            stormy: Micros(self.faults_stopped_at.0),
+            faults: counts_by_name(&self.world.fault_totals()),
             map_changes: self.world.map_changes(),
             slots_moved: self.world.slots_moved(),
             commands,
             redis: self
                 .observations
-                .events
+                .event_counts
                 .iter()
                 .map(|(&kind, &count)| (kind.to_owned(), count))
                 .collect(),
@@ -438,24 +439,24 @@ impl<'a, 'b> Run<'a, 'b> {
 }
 
 /// Returns the non-zero fault counts by name.
-fn counts_by_name(tally: &Counts) -> BTreeMap<String, u64> {
+fn counts_by_name(tally: &FaultCounts) -> BTreeMap<String, u64> {
     let happened = tally.iter().filter(|&(_, count)| count > 0);
     happened.map(|(fault, count)| (fault.name().to_owned(), count)).collect()
 }
 
-/// Returns when injected commit delays end. Only ordinary runs have them, and excluding one-way cuts disables them.
+/// Returns when injected commit delays end; 0 in lasting-fault and map-churn runs, or without one-way partitions.
 fn commit_delays_end(plan: &Plan, limits: &Limits) -> Time {
     let is_storm = limits.siege.is_none() && limits.map_changes.is_none();
     if !is_storm || limits.without.contains(Fault::OneWayCut.name()) {
         return Time(0);
     }
-    Time(limits.faults_until.map_or(plan.duration, |until| until.min(plan.duration)).0)
+    Time(limits.faults_until.map_or(plan.fault_time, |until| until.min(plan.fault_time)).0)
 }
 
 /// Whether the run of `seed` has cross-group transactions from its start, as about one in seven does.
 pub fn has_cross_group_txns(seed: u64) -> bool {
-    let Plan { gateways, shape, upgrade_after, .. } = Plan::from_seed(seed);
-    gateways.is_some_and(|it| it.forward)
+    let Plan { gateway_config, shape, upgrade_after, .. } = Plan::from_seed(seed);
+    gateway_config.is_some_and(|it| it.forwards)
         && shape.groups > 1
         && !shape.gathers_slots
         && upgrade_after.is_none()
@@ -463,5 +464,5 @@ pub fn has_cross_group_txns(seed: u64) -> bool {
 
 /// Whether the run of `seed` has Redis clients.
 pub fn has_gateways(seed: u64) -> bool {
-    Plan::from_seed(seed).gateways.is_some()
+    Plan::from_seed(seed).gateway_config.is_some()
 }

@@ -15,7 +15,7 @@ use crate::gateway::GatewayConfig;
 use crate::hardware::Hardware;
 use crate::node::Membership;
 use crate::reports;
-use crate::shape::Shape;
+use crate::shape::Spec;
 use crate::world::World;
 
 /// How often the clients begin commands.
@@ -26,7 +26,6 @@ const ROUNDS_PER_CHECK: usize = 10;
 
 const REPORT_INTERVAL: Micros = Micros::from_secs(2);
 
-/// The longest that a phase may take.
 const PHASE_TIMEOUT: Micros = Micros::from_secs(60);
 
 /// The timer ID that ends each round. Clients use the other IDs.
@@ -39,13 +38,13 @@ pub struct PhaseCosts {
     /// The simulated time that the phase took.
     pub duration: Micros,
     /// The bytes that all nodes received from their peers.
-    pub bytes: u64,
+    pub traffic: u64,
     /// The most messages that one node received from its peers.
     pub messages: u64,
     /// The most sockets that one node had at the end.
     pub sockets: usize,
     /// The snapshot transfers started to all nodes, excluding the shard master's.
-    pub snapshots: usize,
+    pub snapshot_transfers: usize,
     /// The clients' commands that were refused or have no known outcome.
     pub failed_commands: u64,
     /// The longest that a native client's command took.
@@ -59,10 +58,10 @@ pub struct PhaseCosts {
 pub struct ScaleRun {
     world: World,
     load: LoadGenerator,
-    report_at: Time,
+    next_report_at: Time,
 }
 
-impl Shape {
+impl Spec {
     /// Returns a cluster with the server's defaults: one group per core, slots kept together, and automatic repair.
     pub fn cloud(nodes: u16, cores: u16) -> Self {
         Self {
@@ -74,7 +73,7 @@ impl Shape {
             entries_memory_max: 1 << 20,
             memory_max: 200 << 30,
             chunk_bytes: 64 << 10,
-            free_bytes: 1 << 40,
+            free_disk_bytes: 1 << 40,
             hardware: Some(Hardware::CLOUD),
             ..Self::small(nodes.into(), u32::from(nodes) * u32::from(cores))
         }
@@ -83,11 +82,11 @@ impl Shape {
 
 impl ScaleRun {
     /// Starts a cluster, and writes `keys` keys with values of `value_bytes`.
-    pub fn new(seed: u64, shape: Shape, keys: u64, value_bytes: usize) -> Self {
+    pub fn new(seed: u64, shape: Spec, keys: u64, value_bytes: usize) -> Self {
         let mut world = World::new(seed, shape);
-        world.env.gateways = Some(GatewayConfig { forward: true, timeout: Micros::from_secs(4) });
+        world.env.gateways = Some(GatewayConfig { forwards: true, timeout: Micros::from_secs(4) });
         let load = LoadGenerator::new(&world, seed, keys, value_bytes);
-        let mut scale = Self { world, load, report_at: Time(0) };
+        let mut scale = Self { world, load, next_report_at: Time(0) };
         scale.run_phase("the first start", |it| {
             it.world.is_caught_up() && it.world.map().owning_groups().len() == 1
         });
@@ -97,7 +96,7 @@ impl ScaleRun {
     }
 
     /// Runs the client load for two seconds, without any change to the cluster.
-    pub fn run_steady(&mut self) -> PhaseCosts {
+    pub fn run_steady_load(&mut self) -> PhaseCosts {
         let end = self.world.now() + Micros::from_secs(2);
         self.run_phase("resting", |it| it.world.now() >= end)
     }
@@ -133,7 +132,7 @@ impl ScaleRun {
 
     /// Keeps a node down until the log entries that it needs are discarded. It then catches up through a link of this
     /// speed, while the clients overwrite keys at half that speed.
-    pub fn catch_up(&mut self, node: NodeId, link_bytes_per_us: u64) -> PhaseCosts {
+    pub fn catch_up_node(&mut self, node: NodeId, link_bytes_per_us: u64) -> PhaseCosts {
         self.world.kill(node);
         for _ in 0..3 {
             self.load.fill();
@@ -148,7 +147,7 @@ impl ScaleRun {
     }
 
     /// Reads every key, and checks the history of the whole run.
-    pub fn verify(mut self) {
+    pub fn verify_history(mut self) {
         self.load.read_all(&mut self.world);
         assert_eq!(self.run_phase("the last reads", |it| it.load.is_idle()).failed_commands, 0);
         self.load.check_history();
@@ -177,8 +176,8 @@ impl ScaleRun {
                 self.load.handle(happened, &mut self.world);
             }
         }
-        if self.report_at <= end {
-            self.report_at = end + REPORT_INTERVAL;
+        if self.next_report_at <= end {
+            self.next_report_at = end + REPORT_INTERVAL;
             let map = self.world.env.map.clone();
             self.world.send_reports(|process, now| {
                 let flags = Overrides { replace_after_s: Some(3), ..Overrides::default() };
@@ -195,8 +194,8 @@ impl ScaleRun {
             let mut messages = 0;
             for intake in process.input_meters() {
                 messages += std::mem::take(&mut intake.messages);
-                costs.bytes += std::mem::take(&mut intake.bytes);
-                costs.snapshots += std::mem::take(&mut intake.snapshots).len();
+                costs.traffic += std::mem::take(&mut intake.bytes);
+                costs.snapshot_transfers += std::mem::take(&mut intake.snapshots).len();
             }
             costs.messages = costs.messages.max(messages);
             costs.sockets = costs.sockets.max(process.sockets.len());

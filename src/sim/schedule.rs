@@ -30,12 +30,10 @@ impl<E> Schedule<E> {
         self.heap.push(ScheduledEvent { at, sequence: self.push_count, event });
     }
 
-    /// Takes the next event.
     pub(super) fn pop(&mut self) -> Option<(Time, E)> {
         self.heap.pop().map(|planned| (planned.at, planned.event))
     }
 
-    /// Returns the time of the next event.
     pub(super) fn next_at(&self) -> Option<Time> {
         self.heap.peek().map(|planned| planned.at)
     }

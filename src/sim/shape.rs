@@ -6,21 +6,21 @@ use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
 use sunstar_raft::Lease;
 
 use super::hardware::Hardware;
-use super::network_conditions::Quality;
+use super::network_conditions::LinkQuality;
 use super::packet::Port;
-use super::trials::FILLER_BYTES;
+use super::trials::FILLER_VALUE_BYTES;
 
 /// A memory limit that no run reaches.
 const AMPLE_MEMORY: u64 = 1 << 30;
 
 /// The configuration of a simulated cluster. All other settings are as in production.
 #[derive(Clone, Debug)]
-pub struct Shape {
+pub struct Spec {
     /// The core count of each node, in order of node ID from 1.
     pub cores: Vec<u16>,
     /// The number of data groups.
     pub groups: u32,
-    /// Whether a new cluster puts its slots in few groups (`reactor::Input::GatherSlotsAtBootstrap`).
+    /// Whether a new cluster puts its slots in few groups (`reactor::Input::ConcentrateSlotsAtBootstrap`).
     pub gathers_slots: bool,
     /// Whether the cluster repairs itself (`reactor::Input::SuperviseAtFirstStart`). The nodes must then send reports.
     pub is_supervised: bool,
@@ -46,22 +46,21 @@ pub struct Shape {
     pub chunk_bytes: usize,
     /// See `reactor::Input::LimitFullMesh`.
     pub full_mesh_nodes_max: usize,
-    /// See `reactor::Reactor::note_cpu_wait`.
+    /// See `reactor::Reactor::record_cpu_wait`.
     pub cpu_wait: Micros,
     /// Whether single batches of peer messages can be lost, duplicated and reordered. With real sockets, that happens
     /// only to whole connections.
     pub lossy_links: bool,
     /// The network's latency and loss in the absence of faults.
-    pub network: Quality,
+    pub network: LinkQuality,
     /// The free disk space reported to the reactors, unless the disk is full.
-    pub free_bytes: u64,
+    pub free_disk_bytes: u64,
     /// The hardware speeds of each node. `None` means unlimited bandwidth.
     pub hardware: Option<Hardware>,
 }
 
-impl Shape {
-    /// `nodes` nodes of one core each with `groups` groups; small enough that logs are recycled and
-    /// snapshots made.
+impl Spec {
+    /// Returns a cluster of single-core nodes, with limits so low that logs are recycled and snapshots are taken.
     pub fn small(nodes: usize, groups: u32) -> Self {
         Self {
             cores: vec![1; nodes],
@@ -81,8 +80,8 @@ impl Shape {
             full_mesh_nodes_max: usize::MAX,
             cpu_wait: Micros(0),
             lossy_links: false,
-            network: Quality::healthy(),
-            free_bytes: 0,
+            network: LinkQuality::healthy(),
+            free_disk_bytes: 0,
             hardware: None,
         }
     }
@@ -90,7 +89,7 @@ impl Shape {
     /// Returns how many filler values exhaust a node's memory, or 0 if the run does not fill it.
     pub(super) fn filler_values(&self) -> usize {
         let bytes = Some(self.memory_max).filter(|&bytes| bytes < AMPLE_MEMORY).unwrap_or(0);
-        usize::try_from(bytes).expect("less than ample") / FILLER_BYTES
+        usize::try_from(bytes).expect("less than ample") / FILLER_VALUE_BYTES
     }
 
     /// Returns the nodes' client addresses.
@@ -106,12 +105,12 @@ impl Shape {
         let nodes = (1..=self.cores.len() as u64).map(NodeId).map(node_info).collect();
         let mut parts = ShardMap::initial(nodes, self.groups).expect("nodes and groups").to_parts();
         let merged: Vec<GroupInfo> = parts.groups.iter().step_by(2).cloned().collect();
-        parts.groups.extend(merged.iter().flat_map(|group| self.other_lanes(group)));
+        parts.groups.extend(merged.iter().flat_map(|group| self.additional_lanes(group)));
         ShardMap::from_parts(parts).expect("as many nodes as lanes")
     }
 
     /// Returns a group's additional lanes, placed as the shard master would place them.
-    fn other_lanes(&self, group: &GroupInfo) -> impl Iterator<Item = GroupInfo> {
+    fn additional_lanes(&self, group: &GroupInfo) -> impl Iterator<Item = GroupInfo> {
         let leader = group.members.iter().position(|member| *member == group.preferred_leader);
         let leader = leader.expect("who leads is a member");
         (1..self.lanes).map(move |lane| GroupInfo {

@@ -24,61 +24,62 @@ pub struct MinimizedRun {
 
 /// Looks for a smaller run that fails like `failed` or in any other way, in `attempts_max` runs at most.
 ///
-/// `run` performs the seed's run within limits, or returns `None` if time is up.
+/// `run_simulation` performs the seed's run within limits, or returns `None` if time is up.
 ///
 /// # Panics
 /// If `failed` did not fail.
 pub fn shrink(
     failed: Report,
     attempts_max: u32,
-    run: &mut dyn FnMut(&Limits) -> Option<Report>,
+    run_simulation: &mut dyn FnMut(&Limits) -> Option<Report>,
 ) -> MinimizedRun {
     assert!(failed.failure.is_some(), "seed {} did not fail", failed.seed);
-    let smallest = MinimizedRun { limits: Limits::default(), report: failed, attempts: 0 };
-    let mut search = Search { smallest, attempts_max, run };
+    let smallest_run = MinimizedRun { limits: Limits::default(), report: failed, attempts: 0 };
+    let mut search = Shrinker { smallest_run, attempts_max, run_simulation };
     search.stop_faults_earlier();
     search.remove_fault_kinds();
     search.stop_faults_earlier();
-    search.smallest
+    search.smallest_run
 }
 
-struct Search<'a> {
-    smallest: MinimizedRun,
+struct Shrinker<'a> {
+    smallest_run: MinimizedRun,
     attempts_max: u32,
-    run: &'a mut dyn FnMut(&Limits) -> Option<Report>,
+    run_simulation: &'a mut dyn FnMut(&Limits) -> Option<Report>,
 }
 
 /// The resolution at which bisecting the end of the faults stops.
 const BISECT_RESOLUTION: Micros = Micros::from_millis(100);
 
-impl Search<'_> {
+impl Shrinker<'_> {
     /// Whether the run still fails within `limits`. If so, records it as the smallest so far.
     fn fails_within(&mut self, limits: Limits) -> bool {
-        if self.smallest.attempts >= self.attempts_max {
+        if self.smallest_run.attempts >= self.attempts_max {
             return false;
         }
-        let Some(report) = (self.run)(&limits) else {
-            self.attempts_max = self.smallest.attempts;
+        let Some(report) = (self.run_simulation)(&limits) else {
+            self.attempts_max = self.smallest_run.attempts;
             return false;
         };
-        self.smallest.attempts += 1;
+        self.smallest_run.attempts += 1;
         let fails = report.failure.is_some();
         if fails {
-            self.smallest.limits = limits;
-            self.smallest.report = report;
+            self.smallest_run.limits = limits;
+            self.smallest_run.report = report;
         }
         fails
     }
 
-    /// Bisects the moment after which there are no faults.
+    /// Bisects the time at which fault injection stops.
     fn stop_faults_earlier(&mut self) {
         let mut calm = Micros(0);
-        let known = self.smallest.limits.faults_until;
-        let mut stormy = known.unwrap_or(self.smallest.report.stormy);
-        while stormy.0 > calm.0 + BISECT_RESOLUTION.0 && self.smallest.attempts < self.attempts_max
+        let known = self.smallest_run.limits.faults_until;
+        let mut stormy = known.unwrap_or(self.smallest_run.report.stormy);
+        while stormy.0 > calm.0 + BISECT_RESOLUTION.0
+            && self.smallest_run.attempts < self.attempts_max
         {
             let middle = Micros(calm.0 + (stormy.0 - calm.0) / 2);
-            let limits = Limits { faults_until: Some(middle), ..self.smallest.limits.clone() };
+            let limits = Limits { faults_until: Some(middle), ..self.smallest_run.limits.clone() };
             if self.fails_within(limits) {
                 stormy = middle;
             } else {
@@ -89,9 +90,9 @@ impl Search<'_> {
 
     /// Disables each kind of fault that is not needed to reproduce a failure.
     fn remove_fault_kinds(&mut self) {
-        let kinds: Vec<String> = self.smallest.report.faults.keys().cloned().collect();
+        let kinds: Vec<String> = self.smallest_run.report.faults.keys().cloned().collect();
         for kind in kinds {
-            let mut limits = self.smallest.limits.clone();
+            let mut limits = self.smallest_run.limits.clone();
             if limits.without.insert(kind) {
                 self.fails_within(limits);
             }

@@ -6,11 +6,11 @@ use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId, PeerCore};
 use sunstar_peering::{Ending, InboundLink, check_batch, check_request};
 use sunstar_reactor::Input;
-use sunstar_wire::frame::{Frame, Scan, scan};
+use sunstar_wire::frame::{Frame, Scanned, scan};
 
-use super::environment::{Environment, token};
+use super::environment::{Environment, socket_id};
 use super::gateway::ADDRESS;
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::network::{Side, WireId};
 use super::packet::{Packet, Port};
 use super::process::Process;
@@ -29,13 +29,12 @@ pub(super) struct Socket {
     has_ended: bool,
 }
 
-/// The kind of a connection, which determines the handler of its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// A native client before its handshake.
     Greeting,
     Client,
-    /// Any connection with a node, other than an admitted inbound link.
+    /// A connection to or from a peer node, other than an accepted inbound replication link.
     Peering,
     LinkIn(PeerCore),
     Redis,
@@ -60,7 +59,7 @@ impl Process {
         };
         self.sockets.insert(wire, Socket::new(Side::Callee, role, None));
         self.send(out, wire, Packet::Accepted);
-        self.push(out, core, Queued::Socket(wire));
+        self.push(out, core, InboxItem::Socket(wire));
     }
 
     pub(super) fn dial(
@@ -75,7 +74,7 @@ impl Process {
         wire
     }
 
-    /// The kernel receives a packet. Returns whether the socket is open.
+    /// Buffers an incoming packet in its socket, as the kernel would. Returns whether the socket is open.
     pub(super) fn receive(&mut self, out: &mut Environment, wire: WireId, packet: &Packet) -> bool {
         let Some(socket) = self.sockets.get_mut(&wire) else { return false };
         match packet {
@@ -85,7 +84,7 @@ impl Process {
             Packet::Bytes(bytes) | Packet::Batch(bytes) => socket.input.extend_from_slice(bytes),
         }
         if let Some(core) = socket.core {
-            self.push(out, core, Queued::Readable(wire));
+            self.push(out, core, InboxItem::Readable(wire));
         }
         true
     }
@@ -97,13 +96,18 @@ impl Process {
         let role = socket.role;
         let own = self.core(core);
         match role {
-            Role::Greeting => own.handshakes.begin(reach.now, wire),
+            Role::Greeting => own.handshake_deadlines.begin(reach.now, wire),
             Role::Client => {
                 let reply = own.peering.client_reply(core, None);
                 self.send_bytes(reach.env, wire, &reply);
             }
             Role::Redis => {
-                own.transport().gateway.connected(token(wire), (ADDRESS, ADDRESS), 0, reach.now);
+                own.transport().gateway.on_connect(
+                    socket_id(wire),
+                    (ADDRESS, ADDRESS),
+                    0,
+                    reach.now,
+                );
             }
             Role::Forward(_) => unreachable!("it stays on the core that dialled"),
             Role::Peering => own.peering.handle_accept(reach.now, wire),
@@ -138,7 +142,7 @@ impl Process {
             return;
         }
         if socket.role == Role::Redis {
-            self.core(core).transport().gateway.input_ended(token(wire), reach.now);
+            self.core(core).transport().gateway.input_ended(socket_id(wire), reach.now);
         } else {
             self.close(core, reach, wire);
         }
@@ -156,7 +160,7 @@ impl Process {
         let own = self.core(core);
         let body_max = match role {
             Role::Redis => {
-                own.transport().gateway.received(token(wire), bytes, reach.now);
+                own.transport().gateway.on_input(socket_id(wire), bytes, reach.now);
                 return Ok(bytes.len());
             }
             Role::Forward(connection) => {
@@ -168,8 +172,8 @@ impl Process {
             Role::Peering => own.peering.body_max(wire),
             Role::LinkIn(_) => PEER_FRAME_BODY_MAX,
         };
-        let scanned = scan(bytes, body_max).map_err(|_| Ending::Unexpected)?;
-        let Scan::Frame(frame) = scanned else { return Ok(0) };
+        let scanned = scan(bytes, body_max).map_err(|_| Ending::UnexpectedFrame)?;
+        let Scanned::Frame(frame) = scanned else { return Ok(0) };
         match role {
             Role::Redis | Role::Forward(_) => unreachable!("handled above"),
             Role::Greeting => self.handle_handshake(core, reach, wire, &frame)?,
@@ -177,7 +181,7 @@ impl Process {
                 check_request(&frame)?;
                 own.step(
                     reach.now,
-                    Input::ClientFrame { connection: token(wire), frame: frame.bytes },
+                    Input::ClientFrame { connection: socket_id(wire), frame: frame.bytes },
                 );
             }
             Role::LinkIn(from) => {
@@ -215,12 +219,12 @@ impl Process {
     fn hand_over_socket(&mut self, out: &mut Environment, wire: WireId, to: CoreId, role: Role) {
         let socket = self.sockets.get_mut(&wire).expect("it was just admitted");
         (socket.core, socket.role) = (None, role);
-        out.post(self.address(to), Queued::Socket(wire));
+        out.post(self.address(to), InboxItem::Socket(wire));
     }
 
     /// Closes the clients that did not finish their handshake in time.
     pub(super) fn expire_handshakes(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
-        while let Some(wire) = self.core(core).handshakes.pop_due(reach.now) {
+        while let Some(wire) = self.core(core).handshake_deadlines.pop_due(reach.now) {
             if self.socket_of(core, wire).is_some_and(|socket| socket.role == Role::Greeting) {
                 self.close(core, reach, wire);
             }
@@ -233,9 +237,11 @@ impl Process {
         let own = self.core(core);
         match role {
             Role::Greeting => {}
-            Role::Redis => own.transport().gateway.closed(token(wire)),
+            Role::Redis => own.transport().gateway.on_close(socket_id(wire)),
             Role::Forward(connection) => own.transport().link_closed(connection, reach.now),
-            Role::Client => own.step(reach.now, Input::ClientClosed { connection: token(wire) }),
+            Role::Client => {
+                own.step(reach.now, Input::ClientClosed { connection: socket_id(wire) })
+            }
             Role::Peering | Role::LinkIn(_) => {
                 own.peering.handle_close(reach.now, wire);
                 self.pump_peering(core, reach);

@@ -46,7 +46,7 @@ impl World {
     }
 
     pub(super) fn served_slots(&self, group: GroupId) -> SlotSet {
-        self.invariants.owners.served_slots(group).cloned().unwrap_or_default()
+        self.invariants.slot_owners.served_slots(group).cloned().unwrap_or_default()
     }
 
     /// Whether every node is running and follows the newest map, and each group's replicas agree on the leader, suspect
@@ -65,7 +65,7 @@ impl World {
                     let settled = replica.is_intact && replica.unapplied == 0;
                     let seen = (replica.leader, replica.applied_index);
                     let first = *groups.entry(replica.group).or_insert(seen);
-                    if !follows_map(&replica, node.id, map)
+                    if !matches_map(&replica, node.id, map)
                         || !settled
                         || replica.leader.is_none()
                         || first != seen
@@ -102,14 +102,14 @@ impl World {
             !replica.is_some_and(|it| {
                 let newest = self.invariants.visible_index.get(&group).copied().unwrap_or_default();
                 let keeps_up = it.applied_index.plus(LAG_ENTRIES_MAX) >= newest;
-                follows_map(&it, node, map) && it.is_intact && it.leader.is_some() && keeps_up
+                matches_map(&it, node, map) && it.is_intact && it.leader.is_some() && keeps_up
             })
         })
     }
 }
 
 /// Whether a replica matches the map: no migration is pending, and it votes exactly if the map lists its node.
-fn follows_map(replica: &ReplicaView, node: NodeId, map: &ShardMap) -> bool {
+fn matches_map(replica: &ReplicaView, node: NodeId, map: &ShardMap) -> bool {
     let Some(info) = map.group(replica.group) else { return false };
     if replica.is_voter != info.members.contains(&node) {
         return false;

@@ -10,7 +10,6 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// Mixes `words` into the hash.
     pub(super) fn hash_words(&mut self, words: &[u64]) {
         for word in words {
             let mixed = (self.hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -18,7 +17,6 @@ impl Trace {
         }
     }
 
-    /// Mixes `bytes` into the hash.
     pub(super) fn hash_bytes(&mut self, bytes: &[u8]) {
         let checksum = sunstar_base::checksum::crc32c(bytes);
         self.hash_words(&[bytes.len() as u64, u64::from(checksum)]);
@@ -36,7 +34,6 @@ impl Trace {
         self.lines = Some(Vec::new());
     }
 
-    /// Returns the lines logged since the last call.
     pub(super) fn take_lines(&mut self) -> Vec<String> {
         self.lines.as_mut().map(std::mem::take).unwrap_or_default()
     }

@@ -19,13 +19,13 @@ use fastrand::Rng;
 use sunstar_base::call::call_of;
 use sunstar_client::{Outcome, Rejection, Reply};
 
-use self::load::Limit;
-pub(super) use self::load::{FILLER_BYTES, Payload, TIME_SLICES_MAX, filler_key};
+use self::load::RequestLimit;
+pub(super) use self::load::{FILLER_VALUE_BYTES, Payload, TIME_SLICES_MAX, filler_key};
 use super::probes::Violation;
 use super::redis::is_refusal;
-use super::shape::Shape;
+use super::shape::Spec;
 
-/// Runs the commands in its arguments, each of which ends in a semicolon, and replies as `EXEC` would.
+/// A script that runs the semicolon-terminated commands in its arguments, and replies as `EXEC` would.
 const EXEC_SCRIPT: &str = "local replies, command = {}, {}
     for _, word in ipairs(ARGV) do
         if word ~= ';' then command[#command + 1] = word
@@ -41,7 +41,7 @@ pub(super) struct LimitTrials {
     /// The tests that have written a large value which no later test has tried to read and delete yet.
     unconsumed_values: Vec<usize>,
     /// The session token for exactly-once (`ONCE`) commands. A test's sequence number is derived from its index.
-    pub(super) token: Option<String>,
+    pub(super) session_token: Option<String>,
 }
 
 /// One request that tests a limit, across all of its attempts.
@@ -50,19 +50,19 @@ pub(super) struct LimitTrial {
     /// The prefix of the test's keys.
     pub(super) key: String,
     payload: Payload,
-    form: Form,
+    form: RequestForm,
     /// The arguments that make the command exactly-once (`ONCE`), or empty.
     prefix: Vec<String>,
     commands: Vec<String>,
     /// The keys that show whether the request ran, each with its length after zero runs and after one run.
-    expected: Vec<(String, [usize; 2])>,
+    expected_lengths: Vec<(String, [usize; 2])>,
     /// The number of attempts that were not rejected.
-    tries: usize,
+    accepted_attempts: usize,
     has_run: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum RequestForm {
     SingleCommand,
     Transaction,
     Script,
@@ -99,12 +99,13 @@ impl LimitTrials {
     ) -> usize {
         let number = self.trials.len();
         let mut trial = match self.unconsumed_values.pop() {
-            Some(earlier) => self.trials[earlier].consuming_trial(),
+            Some(earlier) => self.trials[earlier].read_and_delete_test(),
             None => LimitTrial::new(format!("{{{tag}}}{number}"), load, random),
         };
         // Redis clients cannot wrap a `MULTI` transaction in the exactly-once command `ONCE`.
-        let may_repeat = !(is_redis && trial.form == Form::Transaction) && random.u8(..3) == 0;
-        if let Some(token) = self.token.clone().filter(|_| may_repeat) {
+        let may_repeat =
+            !(is_redis && trial.form == RequestForm::Transaction) && random.u8(..3) == 0;
+        if let Some(token) = self.session_token.clone().filter(|_| may_repeat) {
             trial.prefix = vec!["ONCE".into(), trial.key.clone(), token, (number + 1).to_string()];
         }
         self.trials.push(trial);
@@ -113,7 +114,7 @@ impl LimitTrials {
 
     /// Counts a new attempt of test `number`, and returns the test.
     pub(super) fn begin_attempt(&mut self, number: usize) -> &LimitTrial {
-        self.trials[number].tries += 1;
+        self.trials[number].accepted_attempts += 1;
         &self.trials[number]
     }
 
@@ -126,16 +127,16 @@ impl LimitTrials {
         &mut self,
         number: usize,
         told: &Status,
-        shape: &Shape,
+        shape: &Spec,
     ) -> Result<&'static str, Violation> {
         let trial = &mut self.trials[number];
         let broken = |what, trial: &LimitTrial| Err((what, format!("{trial:?}: {told:?}")));
         let limit = match told {
             Status::Unknown => return Ok("trial in doubt"),
-            Status::Rejected(Rejection::ValueTooLarge) => Some(Limit::Value),
-            Status::Rejected(Rejection::MemoryFull) => Some(Limit::Memory),
+            Status::Rejected(Rejection::ValueTooLarge) => Some(RequestLimit::Value),
+            Status::Rejected(Rejection::MemoryFull) => Some(RequestLimit::Memory),
             Status::Rejected(_) => None,
-            Status::Reply(Reply::Error(error)) => match Limit::from_error(error) {
+            Status::Reply(Reply::Error(error)) => match RequestLimit::from_error(error) {
                 None if error.starts_with("UNCERTAIN") => return Ok("trial in doubt"),
                 None if !is_refusal(error) => return broken("a trial has a wrong reply", trial),
                 limit => limit,
@@ -159,22 +160,26 @@ impl LimitTrials {
         if limit.is_some_and(|limit| !trial.payload.may_hit_limit(limit, &shape.limits)) {
             return broken("a call within a limit is refused for it", trial);
         }
-        trial.tries -= 1;
-        Ok(limit.map_or("trial turned away", Limit::event_name))
+        trial.accepted_attempts -= 1;
+        Ok(limit.map_or("trial turned away", RequestLimit::event_name))
     }
 
     /// The keys whose lengths [`Self::check`] needs.
     pub(super) fn keys_to_check(&self) -> impl Iterator<Item = &str> {
-        self.trials.iter().flat_map(|trial| &trial.expected).map(|(key, _)| key.as_str())
+        self.trials.iter().flat_map(|trial| &trial.expected_lengths).map(|(key, _)| key.as_str())
     }
 
     /// Checks every test against the final `lengths` of the keys from `keys_to_check`.
     pub(super) fn check(&self, mut lengths: &[usize]) -> Result<(), Violation> {
-        for trial in self.trials.iter().filter(|trial| !trial.expected.is_empty()) {
-            let found = lengths.split_off(..trial.expected.len()).expect("one for each key");
-            let shows = |runs: usize| trial.expected.iter().map(|(_, it)| &it[runs]).eq(found);
+        for trial in self.trials.iter().filter(|trial| !trial.expected_lengths.is_empty()) {
+            let found =
+                lengths.split_off(..trial.expected_lengths.len()).expect("one for each key");
+            let shows =
+                |runs: usize| trial.expected_lengths.iter().map(|(_, it)| &it[runs]).eq(found);
             let what = match (shows(0), shows(1)) {
-                (false, _) if trial.tries == 0 => "a refused call has changed something",
+                (false, _) if trial.accepted_attempts == 0 => {
+                    "a refused call has changed something"
+                }
                 (false, false) => "a call has run twice, or in part",
                 (true, _) if trial.has_run => "a call that was answered has left no trace",
                 _ => continue,
@@ -188,19 +193,19 @@ impl LimitTrials {
 impl LimitTrial {
     fn new(key: String, payload: Payload, random: &mut Rng) -> Self {
         let mut commands = payload.commands(&key);
-        let (form, expected) = if let Payload::CreateValue { length } = payload {
-            (Form::SingleCommand, vec![(key.clone(), [0, length])])
+        let (form, expected_lengths) = if let Payload::CreateValue { length } = payload {
+            (RequestForm::SingleCommand, vec![(key.clone(), [0, length])])
         } else {
             let marks = [format!("{key}:first"), format!("{key}:last")];
             commands.insert(0, format!("APPEND {} x", marks[0]));
             commands.push(format!("APPEND {} x", marks[1]));
             let is_script = matches!(payload, Payload::ScriptLoop { .. }) || random.bool();
-            let form = if is_script { Form::Script } else { Form::Transaction };
-            let mut expected = Vec::from(marks.map(|mark| (mark, [0, 1])));
+            let form = if is_script { RequestForm::Script } else { RequestForm::Transaction };
+            let mut expected_lengths = Vec::from(marks.map(|mark| (mark, [0, 1])));
             if let Payload::LongString { length } = payload {
-                expected.push((key.clone(), [0, length]));
+                expected_lengths.push((key.clone(), [0, length]));
             }
-            (form, expected)
+            (form, expected_lengths)
         };
         Self {
             key,
@@ -208,24 +213,24 @@ impl LimitTrial {
             form,
             prefix: Vec::new(),
             commands,
-            expected,
-            tries: 0,
+            expected_lengths,
+            accepted_attempts: 0,
             has_run: false,
         }
     }
 
     /// Returns a test that reads and deletes this test's value, and that takes over the final check of the key.
-    fn consuming_trial(&mut self) -> Self {
-        let (key, [_, length]) = self.expected.pop().expect("it has laid a value out");
+    fn read_and_delete_test(&mut self) -> Self {
+        let (key, [_, length]) = self.expected_lengths.pop().expect("it has laid a value out");
         let payload = Payload::ConsumeValue { length };
         Self {
             commands: payload.commands(&key),
-            expected: vec![(key.clone(), [length, 0])],
+            expected_lengths: vec![(key.clone(), [length, 0])],
             key,
             payload,
-            form: Form::SingleCommand,
+            form: RequestForm::SingleCommand,
             prefix: Vec::new(),
-            tries: 0,
+            accepted_attempts: 0,
             has_run: false,
         }
     }
@@ -235,16 +240,15 @@ impl LimitTrial {
         !self.prefix.is_empty()
     }
 
-    /// Encodes the request for a native client.
     pub(super) fn native_request(&self) -> Vec<u8> {
         let mut words: Vec<Vec<u8>> = self.prefix.iter().map(|it| it.clone().into()).collect();
         match self.form {
-            Form::SingleCommand => words.extend(self.commands[0].split(' ').map(Vec::from)),
-            Form::Transaction => {
+            RequestForm::SingleCommand => words.extend(self.commands[0].split(' ').map(Vec::from)),
+            RequestForm::Transaction => {
                 words.extend(["EXEC", "0"].map(Vec::from));
                 words.extend(self.commands.iter().map(|it| call_of(it.split(' '))));
             }
-            Form::Script => {
+            RequestForm::Script => {
                 words.extend(["RUN", "", "", "", EXEC_SCRIPT].map(Vec::from));
                 words.extend(self.script_arguments().split(' ').map(Vec::from));
             }
@@ -255,11 +259,11 @@ impl LimitTrial {
     /// Returns the command lines for a Redis client. The reply to the last line is the test's result.
     pub(super) fn redis_commands(&self) -> Vec<String> {
         let command = match self.form {
-            Form::SingleCommand => self.commands[0].clone(),
-            Form::Transaction => {
+            RequestForm::SingleCommand => self.commands[0].clone(),
+            RequestForm::Transaction => {
                 return [&["MULTI".to_owned()], &self.commands[..], &["EXEC".to_owned()]].concat();
             }
-            Form::Script => {
+            RequestForm::Script => {
                 format!("EVAL {} {}", EXEC_SCRIPT.replace(' ', "\t"), self.script_arguments())
             }
         };

@@ -2,8 +2,8 @@
 
 use sunstar_base::{Change, CoreId, GroupId, Micros, Time, WallTime};
 use sunstar_reactor::{
-    AdminAnswer, Close, CoreMessage, CoreSend, Effects, Input, LocalReplies, LogRead, LogWrite,
-    MapWrite, PeerSend, Reply, SnapshotWrite,
+    AdminAnswer, CloseConnection, CoreMessage, CoreSend, Effects, Input, LocalReplies, LogRead,
+    LogWrite, MapWrite, PeerSend, Reply, SnapshotWrite,
 };
 use sunstar_wal::SegmentId;
 use sunstar_wire::client::is_local;
@@ -12,27 +12,27 @@ use sunstar_wire::pubsub::ToGateway;
 use super::disk::Disk;
 use super::environment::{Environment, wire_of};
 use super::event::Event;
-use super::inbox::Queued;
+use super::inbox::InboxItem;
 use super::process::Process;
 
 /// The maximum base duration of an event-loop turn, in µs.
 const TURN_MICROS_MAX: u64 = 50;
 
-/// How soon a service manager starts a process that has ended itself.
-const RESTART_AFTER: Micros = Micros::from_millis(100);
+/// The delay before the simulated service manager restarts a process that exited by itself.
+const RESTART_DELAY: Micros = Micros::from_millis(100);
 
 /// One I/O action that a reactor requests.
 #[derive(Debug)]
 enum Effect {
     SendToPeer(PeerSend),
-    Write(LogWrite),
+    WriteLog(LogWrite),
     Read(LogRead),
     ToCore(CoreSend),
     Reply(Reply),
     LocalReplies(LocalReplies),
     KeyChanges(Vec<Change>),
     PubSub(ToGateway),
-    Close(Close),
+    Close(CloseConnection),
     CreateSegment(SegmentId),
     ExpediteSegment(SegmentId),
     RemoveSegment(SegmentId),
@@ -59,9 +59,8 @@ impl IoContext<'_> {
     }
 }
 
-/// The result of an event-loop turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TurnEnd {
+pub(super) enum TurnOutcome {
     /// The reactor did not run.
     Idle,
     /// The reactor ran, and all of its effects were performed.
@@ -71,8 +70,7 @@ pub(super) enum TurnEnd {
 }
 
 impl Process {
-    /// Runs one event-loop turn of `core`.
-    pub(super) fn run_turn(&mut self, core: CoreId, reach: &mut IoContext<'_>) -> TurnEnd {
+    pub(super) fn run_turn(&mut self, core: CoreId, reach: &mut IoContext<'_>) -> TurnOutcome {
         if std::mem::take(&mut self.core(core).tick_is_due) {
             self.on_tick(core, reach);
         }
@@ -81,7 +79,7 @@ impl Process {
         }
         self.pump_gateway(core, reach);
         let turned = self.finish_turn(core, reach);
-        if turned != TurnEnd::Crashed
+        if turned != TurnOutcome::Crashed
             && let Some(transport) = &mut self.core(core).transport
         {
             transport.gateway.end_turn();
@@ -100,47 +98,48 @@ impl Process {
         self.pump_peering(core, reach);
         self.tick_gateway(core, reach);
         let free_bytes = if reach.disk.is_full() { 0 } else { self.free_bytes };
-        self.core(core).reactor.note_free_space(free_bytes);
+        self.core(core).reactor.record_free_space(free_bytes);
         reach.disk.mark_end(reach.env.now, core, self.core(core).reactor.durable_log_end());
     }
 
-    fn handle_inbox_item(&mut self, core: CoreId, reach: &mut IoContext<'_>, letter: Queued) {
+    fn handle_inbox_item(&mut self, core: CoreId, reach: &mut IoContext<'_>, letter: InboxItem) {
         let (own, now) = (self.core(core), reach.now);
         match letter {
-            Queued::Input(input) => own.step(now, input),
-            Queued::Disk(done) => {
+            InboxItem::Input(input) => own.step(now, input),
+            InboxItem::Disk(done) => {
                 own.step(now, done.to_input().expect("who dies of it takes no turn"));
             }
-            Queued::PeerUpdate(news) => {
+            InboxItem::PeerUpdate(news) => {
                 own.peering.handle_event(now, news);
                 self.pump_peering(core, reach);
             }
-            Queued::Gateway(from, message) => {
+            InboxItem::Gateway(from, message) => {
                 own.transport().gateway.on_message(from.0, *message, now)
             }
-            Queued::Socket(wire) => self.adopt_socket(core, reach, wire),
-            Queued::Readable(wire) => self.read(core, reach, wire),
+            InboxItem::Socket(wire) => self.adopt_socket(core, reach, wire),
+            InboxItem::Readable(wire) => self.read(core, reach, wire),
         }
     }
 
-    fn finish_turn(&mut self, core: CoreId, reach: &mut IoContext<'_>) -> TurnEnd {
+    fn finish_turn(&mut self, core: CoreId, reach: &mut IoContext<'_>) -> TurnOutcome {
         let (me, now) = (self.node, reach.now);
         let own = self.core(core);
         if own.reactor.deadline() <= now {
             own.step(now, Input::Tick);
         }
         if !std::mem::take(&mut own.has_input) {
-            return TurnEnd::Idle;
+            return TurnOutcome::Idle;
         }
         let mut effects = Effects::default();
         own.reactor.finish_turn(now, &mut effects);
         own.reactor.check_invariants();
-        own.turns += 1;
-        let spent = own.meter.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.turn_time));
+        own.turn_count += 1;
+        let spent =
+            own.input_meter.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));
         own.busy_until = reach.env.now + spent + Micros(reach.env.random.u64(1..=TURN_MICROS_MAX));
         if effects.log_unreadable.is_some() {
-            reach.env.schedule_in(RESTART_AFTER, Event::StartNode { node: me });
-            return TurnEnd::Crashed;
+            reach.env.schedule_in(RESTART_DELAY, Event::StartNode { node: me });
+            return TurnOutcome::Crashed;
         }
         // Adopt the new map first, because the other effects may address nodes that it adds.
         if let Some(map) = effects.map_adopted.take() {
@@ -171,11 +170,11 @@ impl Process {
         self.mark_busy();
         for effect in order_effects(effects, &mut reach.env.random) {
             if self.count_down_to_crash() {
-                return TurnEnd::Crashed;
+                return TurnOutcome::Crashed;
             }
             self.perform_effect(core, reach, effect);
         }
-        TurnEnd::Done
+        TurnOutcome::Done
     }
 
     fn perform_effect(&mut self, core: CoreId, reach: &mut IoContext<'_>, effect: Effect) {
@@ -190,16 +189,16 @@ impl Process {
                 self.core(core).transport().local_replies(connection, replies, reach.now);
             }
             Effect::KeyChanges(changes) => {
-                self.core(core).transport().gateway.keys_changed(changes)
+                self.core(core).transport().gateway.on_keys_changed(changes)
             }
             Effect::PubSub(message) => self.pass_to_gateway(core, message, reach.now),
-            Effect::Close(Close { connection, reason }) => {
+            Effect::Close(CloseConnection { connection, reason }) => {
                 assert!(!is_local(connection), "the reactor cannot read its own gateway: {reason}");
                 self.close(core, reach, wire_of(connection));
             }
             Effect::AdminResponse(answer) => reach.admin_responses.push(answer),
             Effect::WriteMap(write) => reach.disk.write_map(true_now, write),
-            Effect::Write(write) => {
+            Effect::WriteLog(write) => {
                 reach.env.trace.hash_bytes(&write.bytes);
                 reach.disk.write(true_now, core, write);
             }
@@ -231,7 +230,7 @@ impl Process {
             }
             message => {
                 let place = self.address(to);
-                reach.env.post(place, Queued::Input(Input::CoreMessage { from: core, message }));
+                reach.env.post(place, InboxItem::Input(Input::CoreMessage { from: core, message }));
             }
         }
     }
@@ -247,7 +246,7 @@ fn order_effects(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
     let changes = changes.into_iter().chain(effects.pubsub.into_iter().map(Effect::PubSub));
     let mut kinds: [Vec<Effect>; 12] = [
         effects.peer_sends.into_iter().map(Effect::SendToPeer).collect(),
-        effects.log_writes.into_iter().map(Effect::Write).collect(),
+        effects.log_writes.into_iter().map(Effect::WriteLog).collect(),
         effects.log_reads.into_iter().map(Effect::Read).collect(),
         effects.core_sends.into_iter().map(Effect::ToCore).collect(),
         replies.chain(changes).chain(effects.closes.into_iter().map(Effect::Close)).collect(),

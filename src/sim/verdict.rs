@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sunstar_base::Micros;
 
-use super::lasting_fault::Siege;
+use super::lasting_fault::FaultKind;
 
 /// Options that select the kind of run or restrict it, for example to minimize a failure.
 ///
@@ -14,13 +14,13 @@ use super::lasting_fault::Siege;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of `--limits`")]
 pub struct Limits {
-    /// No fault begins later than this.
+    /// The time after which no more faults are injected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults_until: Option<Micros>,
     /// Kinds of faults that do not happen, by name.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub without: BTreeSet<String>,
-    /// No command is begun later than this.
+    /// The time after which clients start no more commands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commands_until: Option<Micros>,
     /// Uses at least seven nodes, of which those that share no group do not monitor each other.
@@ -29,7 +29,7 @@ pub struct Limits {
     /// Starts with the slots in one group and spreads them under load, while Redis clients pipeline continuously.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spreading: bool,
-    /// Six nodes in three zones repair and balance by themselves.
+    /// Simulates six nodes in three zones, with automatic repair and balancing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supervised: bool,
     /// Sets the number of groups. Redis clients use keys in all of them.
@@ -43,7 +43,7 @@ pub struct Limits {
     pub map_changes: Option<u64>,
     /// Injects one lasting fault instead of random faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub siege: Option<Siege>,
+    pub siege: Option<FaultKind>,
 }
 
 /// The results of one run.

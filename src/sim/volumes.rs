@@ -28,11 +28,12 @@ const DISK_LOSS_INTERVAL: Micros = Micros::from_millis(700);
 /// The odds that a node under repair also loses its replacement disk.
 const SECOND_LOSS_ONE_IN: u32 = 4;
 
-/// The one-in-N odds per second of a remount. The first applies while a group has removed a disk that peers accept.
+/// The per-second odds (1 in N) of a remount: while a group has removed a disk that peers still accept, and otherwise.
 const REMOUNT_ONE_IN: (u32, u32) = (2, 8);
 
 /// Operators' membership changes, which may leave a group with too few voters to survive a disk loss.
-const MANUAL_CHANGES: [Fault; 4] = [Fault::Reconfigure, Fault::Join, Fault::AddNode, Fault::Drain];
+const MANUAL_MEMBER_CHANGES: [Fault; 4] =
+    [Fault::Reconfigure, Fault::Join, Fault::AddNode, Fault::Drain];
 
 /// The volume that is not mounted, if any.
 #[derive(Debug, Default)]
@@ -47,7 +48,7 @@ impl World {
         for &fault in DATA_LOSS_FAULTS {
             self.fault_mix.disable(fault);
         }
-        if MANUAL_CHANGES
+        if MANUAL_MEMBER_CHANGES
             .iter()
             .all(|&it| !self.fault_mix.is_enabled(it) || without.contains(it.name()))
         {
@@ -105,7 +106,7 @@ impl World {
     pub(super) fn readmit(&mut self, by: NodeId, node: NodeId) -> bool {
         let host = &self.nodes[&by];
         let Some(process) = &host.process else { return false };
-        let Some(incarnation) = refused_disk(process, host.time(&self.env), node) else {
+        let Some(incarnation) = rejected_disk(process, host.time(&self.env), node) else {
             return false;
         };
         let peering = process.peering();
@@ -124,14 +125,15 @@ impl World {
         false
     }
 
-    /// Whether a node has its final disk, all peers accept that disk, and every group has its voters again.
+    /// Whether no volume awaits a remount, all peers accept the node's disk, and every group has its voters again.
     pub(super) fn has_recovered(&self, id: NodeId) -> bool {
         self.repairs.volumes.as_ref().is_some_and(|it| it.unmounted.is_none())
             && self.incarnation_of(id).is_some_and(|it| self.is_disk_accepted(id, it))
             && self.group_with_wrong_voters().is_none()
     }
 
-    /// Returns a group whose leader does not report a committed configuration with the map's voters and their disks.
+    /// Returns a group whose committed configuration, according to its leader, lacks the map's voters or their current
+    /// disks.
     pub(super) fn group_with_wrong_voters(&self) -> Option<GroupId> {
         let led = self.leader_views();
         let is_as_placed = |info: &GroupInfo| {
@@ -190,7 +192,7 @@ impl World {
 }
 
 /// Returns the incarnation of `node` that `process` rejects, if there is exactly one.
-pub(super) fn refused_disk(process: &Process, now: Time, node: NodeId) -> Option<Incarnation> {
+pub(super) fn rejected_disk(process: &Process, now: Time, node: NodeId) -> Option<Incarnation> {
     let mut refused = process.peering().incarnations().refused(now).filter(|it| it.0 == node);
     refused.next().filter(|_| refused.next().is_none()).map(|it| it.1)
 }

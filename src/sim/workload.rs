@@ -25,25 +25,20 @@ use sunstar_placement::ShardMap;
 /// The clients' keys, command mix and rates in one run, derived from its seed.
 #[derive(Clone, Debug)]
 pub(super) struct Workload {
-    /// The number of concurrent clients.
     pub(super) clients: usize,
     /// The maximum number of commands in flight per client.
     pub(super) outstanding_max: usize,
     /// The mean pause between two commands of a client, in µs.
     pub(super) pause_us: u64,
-    /// The percentage of commands that use the hot keys.
-    pub(super) hot_percent: u32,
-    /// The percentage of commands that are reads.
+    pub(super) hot_key_percent: u32,
     pub(super) read_percent: u32,
     /// The percentage of requests that are atomic batches.
     pub(super) batch_percent: u32,
     /// The percentage of single operations that are sent as Redis commands, along with unrecorded writes.
     pub(super) redis_percent: u32,
-    /// The maximum size of a written value, in bytes.
     pub(super) value_bytes_max: usize,
-    /// The keys; the first [`HOT_KEYS`] are the hot ones.
+    /// The keys; the first [`HOT_KEY_COUNT`] are the hot ones.
     keys: Vec<Key>,
-    /// The names of keys that have been replaced.
     retired_keys: Vec<Vec<u8>>,
 }
 
@@ -51,13 +46,10 @@ pub(super) struct Workload {
 /// wherever a reply might depend on it.
 pub(super) const UNKNOWN_WRITES_MAX: usize = 12;
 
-/// The key prefix of the Redis clients' lists.
-pub(super) const REDIS_LIST: &str = "redis-list";
+pub(super) const LIST_PREFIX: &str = "redis-list";
 
-/// The number of hot keys.
-const HOT_KEYS: usize = 3;
+const HOT_KEY_COUNT: usize = 3;
 
-/// The maximum number of keys in one batch.
 const BATCH_KEYS_MAX: usize = 4;
 
 /// The suffix that marks tokens appended by a batch.
@@ -69,21 +61,21 @@ const LIST_BYTES_MAX: i64 = 4 << 10;
 #[derive(Clone, Debug)]
 struct Key {
     name: Vec<u8>,
-    family: Family,
+    kind: KeyKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Family {
+enum KeyKind {
     Register,
     List,
     Counter,
     Mixed,
 }
 
-const FAMILIES: [Family; 4] = [Family::Register, Family::List, Family::Counter, Family::Mixed];
+const KEY_KINDS: [KeyKind; 4] =
+    [KeyKind::Register, KeyKind::List, KeyKind::Counter, KeyKind::Mixed];
 
 impl Workload {
-    /// Generates a random workload for a cluster with `map`.
     pub(super) fn random(random: &mut fastrand::Rng, map: &ShardMap) -> Self {
         let keys = random.usize(6..24);
         // Most runs have small values. Large ones make the log recycle its segments quickly.
@@ -92,7 +84,7 @@ impl Workload {
             clients: random.usize(2..8),
             outstanding_max: random.usize(1..5),
             pause_us: 1_000 << random.u32(3..8),
-            hot_percent: random.u32(0..80),
+            hot_key_percent: random.u32(0..80),
             read_percent: random.u32(10..60),
             batch_percent: random.u32(0..30),
             redis_percent: random.u32(0..60),
@@ -106,11 +98,11 @@ impl Workload {
     pub(super) fn for_redis(&self, clients: usize, pause_us: u64) -> Self {
         let mut keys = Vec::new();
         for Key { name, .. } in self.keys.iter().take(if clients == 0 { 0 } else { 3 }) {
-            for family in [Family::List, Family::List, Family::Register, Family::Counter] {
-                let prefix = if family == Family::List { REDIS_LIST } else { "redis" };
+            for kind in [KeyKind::List, KeyKind::List, KeyKind::Register, KeyKind::Counter] {
+                let prefix = if kind == KeyKind::List { LIST_PREFIX } else { "redis" };
                 let name =
                     [format!("{prefix}{}", keys.len()).into_bytes(), next_key_name(name)].concat();
-                keys.push(Key { name, family });
+                keys.push(Key { name, kind });
             }
         }
         Self {
@@ -130,8 +122,8 @@ impl Workload {
     }
 
     /// The hash tags of the hot keys' slots, in their braces.
-    pub(super) fn hot_tags(&self) -> impl Iterator<Item = String> {
-        self.keys().take(HOT_KEYS).map(|name| {
+    pub(super) fn hot_hash_tags(&self) -> impl Iterator<Item = String> {
+        self.keys().take(HOT_KEY_COUNT).map(|name| {
             let name = String::from_utf8_lossy(name);
             name.find('}').map_or_else(|| format!("{{{name}}}"), |end| name[..=end].to_owned())
         })
@@ -146,17 +138,17 @@ impl Workload {
     }
 }
 
-/// At least `count` keys, of all families, and at least one in each group; some have a hash tag.
+/// Generates at least `count` keys of mixed kinds, with at least one in each group. Some have a hash tag.
 fn keys_of_every_group(count: usize, random: &mut fastrand::Rng, map: &ShardMap) -> Vec<Key> {
     let mut keys: Vec<Key> = (0..count)
         .map(|i| {
-            let family = FAMILIES[random.usize(0..FAMILIES.len())];
+            let family = KEY_KINDS[random.usize(0..KEY_KINDS.len())];
             let letter = &format!("{family:?}").to_lowercase()[..1];
             let name = match random.u32(0..3) {
                 0 => format!("{{tag{}}}{letter}{i}", random.u32(0..3)),
                 _ => format!("{letter}{i}"),
             };
-            Key { name: name.into_bytes(), family }
+            Key { name: name.into_bytes(), kind: family }
         })
         .collect();
     let owner = |key: &Key| map.group_of(Slot::of_key(&key.name));
@@ -169,8 +161,8 @@ fn keys_of_every_group(count: usize, random: &mut fastrand::Rng, map: &ShardMap)
     keys.extend(
         missing
             .into_iter()
-            .filter_map(|group| key_in(&map.owned_slots(group), "only"))
-            .map(|name| Key { name, family: Family::List }),
+            .filter_map(|group| key_in_slots(&map.owned_slots(group), "only"))
+            .map(|name| Key { name, kind: KeyKind::List }),
     );
     random.shuffle(&mut keys);
     keys
@@ -182,12 +174,11 @@ fn next_key_name(name: &[u8]) -> Vec<u8> {
 }
 
 /// Returns a key that hashes to one of the given slots, or `None` if there are no slots.
-pub(super) fn key_in(slots: &SlotSet, prefix: &str) -> Option<Vec<u8>> {
+pub(super) fn key_in_slots(slots: &SlotSet, prefix: &str) -> Option<Vec<u8>> {
     let mut names = (0_u64..1 << 20).map(|i| format!("{prefix}{i}").into_bytes());
     if slots.is_empty() { None } else { names.find(|name| slots.contains(Slot::of_key(name))) }
 }
 
-/// Chooses one client's commands.
 #[derive(Clone, Debug)]
 pub(super) struct CommandGenerator {
     random: fastrand::Rng,
@@ -198,19 +189,19 @@ pub(super) struct CommandGenerator {
     /// The value that this client last read or wrote for each key, which a compare-and-set then expects.
     values: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The last known size of each list, in bytes.
-    lengths: BTreeMap<Vec<u8>, i64>,
+    list_sizes: BTreeMap<Vec<u8>, i64>,
 }
 
 impl CommandGenerator {
     pub(super) fn new(client: u64, random: fastrand::Rng) -> Self {
-        Self { random, client, next_value: 0, values: BTreeMap::new(), lengths: BTreeMap::new() }
+        Self { random, client, next_value: 0, values: BTreeMap::new(), list_sizes: BTreeMap::new() }
     }
 
     /// Generates the next command with its key, or several that form an atomic batch.
     pub(super) fn generate(&mut self, habits: &Workload) -> Vec<(Vec<u8>, Operation)> {
-        let hot = self.random.u32(0..100) < habits.hot_percent;
-        let among = if hot { HOT_KEYS.min(habits.keys.len()) } else { habits.keys.len() };
-        let Key { name, family } = &habits.keys[self.random.usize(0..among)];
+        let hot = self.random.u32(0..100) < habits.hot_key_percent;
+        let among = if hot { HOT_KEY_COUNT.min(habits.keys.len()) } else { habits.keys.len() };
+        let Key { name, kind } = &habits.keys[self.random.usize(0..among)];
         if self.random.u32(0..100) < habits.batch_percent {
             let batch = self.generate_batch(Slot::of_key(name), habits);
             if batch.len() > 1 {
@@ -220,7 +211,7 @@ impl CommandGenerator {
         let operation = if self.random.u32(0..100) < habits.read_percent {
             Operation::Get
         } else {
-            self.random_write(name, *family, habits.value_bytes_max)
+            self.random_write(name, *kind, habits.value_bytes_max)
         };
         vec![(name.clone(), operation)]
     }
@@ -235,17 +226,17 @@ impl CommandGenerator {
         token.pop();
         token.extend_from_slice(BATCH_TOKEN_SUFFIX);
         let mut commands = Vec::new();
-        for Key { name, family } in keys.iter().copied() {
-            let operation = match self.random_write(name, *family, habits.value_bytes_max) {
+        for Key { name, kind } in keys.iter().copied() {
+            let operation = match self.random_write(name, *kind, habits.value_bytes_max) {
                 Operation::Get => continue,
-                Operation::Append { .. } if *family == Family::List => {
+                Operation::Append { .. } if *kind == KeyKind::List => {
                     Operation::Append { value: token.clone() }
                 }
                 operation => operation,
             };
             commands.push((name.clone(), operation));
         }
-        let comparable = |key: &&&Key| matches!(key.family, Family::Register | Family::Mixed);
+        let comparable = |key: &&&Key| matches!(key.kind, KeyKind::Register | KeyKind::Mixed);
         if let Some(Key { name, .. }) = keys.iter().find(comparable)
             && self.random.u32(0..3) == 0
         {
@@ -263,7 +254,7 @@ impl CommandGenerator {
     /// Updates the known values and lengths from a command's reply.
     pub(super) fn record_answer(&mut self, key: &[u8], operation: &Operation, answer: &Answer) {
         if let Operation::Append { .. } = operation {
-            self.lengths.insert(key.to_vec(), answer.number);
+            self.list_sizes.insert(key.to_vec(), answer.number);
         }
         let holds = match (operation, answer.status) {
             (Operation::Get, _) => answer.value.clone(),
@@ -276,23 +267,25 @@ impl CommandGenerator {
         self.values.insert(key.to_vec(), holds);
     }
 
-    fn random_write(&mut self, key: &[u8], family: Family, value_max: usize) -> Operation {
+    fn random_write(&mut self, key: &[u8], family: KeyKind, value_max: usize) -> Operation {
         match (family, self.random.u32(0..100)) {
-            (Family::List, _) if self.lengths.get(key) > Some(&LIST_BYTES_MAX) => Operation::Get,
-            (Family::List, _) | (Family::Mixed, 0..20) => {
+            (KeyKind::List, _) if self.list_sizes.get(key) > Some(&LIST_BYTES_MAX) => {
+                Operation::Get
+            }
+            (KeyKind::List, _) | (KeyKind::Mixed, 0..20) => {
                 Operation::Append { value: self.unique_value(0) }
             }
-            (Family::Counter, _) => Operation::Increment { delta: self.random.i64(-9..=9) },
-            (Family::Mixed, 20..45) => Operation::Increment { delta: self.edge_case_integer() },
-            (Family::Mixed, 45..60) => {
+            (KeyKind::Counter, _) => Operation::Increment { delta: self.random.i64(-9..=9) },
+            (KeyKind::Mixed, 20..45) => Operation::Increment { delta: self.edge_case_integer() },
+            (KeyKind::Mixed, 45..60) => {
                 Operation::Put { value: self.edge_case_integer().to_string().into_bytes() }
             }
-            (Family::Register | Family::Mixed, 60..75) => Operation::Delete,
-            (Family::Register, 0..30) | (Family::Mixed, 75..85) => {
+            (KeyKind::Register | KeyKind::Mixed, 60..75) => Operation::Delete,
+            (KeyKind::Register, 0..30) | (KeyKind::Mixed, 75..85) => {
                 let expected = self.expected_value(key);
                 Operation::CompareAndSet { expected, value: self.unique_value(value_max) }
             }
-            (Family::Register | Family::Mixed, _) => {
+            (KeyKind::Register | KeyKind::Mixed, _) => {
                 Operation::Put { value: self.unique_value(value_max) }
             }
         }
@@ -326,8 +319,8 @@ impl CommandGenerator {
     }
 }
 
-/// Finds a batch whose token is in only some of its lists, given their final values in `held`. Returns the token and
-/// the lists that lack it.
+/// Finds an atomic batch whose token was appended to only some of its lists, given their final values in `held`.
+/// Returns the token and the lists that lack it.
 pub(super) fn find_torn_batch<'a>(
     records: &'a [Record],
     held: &BTreeMap<&[u8], Vec<u8>>,
@@ -359,7 +352,7 @@ mod tests {
 
     use super::*;
 
-    fn map(groups: u32) -> ShardMap {
+    fn initial_map(groups: u32) -> ShardMap {
         let info = |id| NodeInfo {
             id: NodeId(id),
             client_address: format!("n{id}:1"),
@@ -373,7 +366,7 @@ mod tests {
         let (mut seen, mut batches) = (BTreeSet::new(), 0);
         for seed in 0..50 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let map = map(4);
+            let map = initial_map(4);
             let habits = Workload::random(&mut random, &map);
             let owners: BTreeSet<GroupId> =
                 habits.keys().map(|key| map.group_of(Slot::of_key(key))).collect();
@@ -398,7 +391,7 @@ mod tests {
 
     #[test]
     fn a_rotated_key_stays_in_its_slot() {
-        let mut habits = Workload::random(&mut fastrand::Rng::with_seed(7), &map(4));
+        let mut habits = Workload::random(&mut fastrand::Rng::with_seed(7), &initial_map(4));
         let before: Vec<Vec<u8>> = habits.keys().map(<[u8]>::to_vec).collect();
         for _ in 0..2 {
             let names: Vec<Vec<u8>> = habits.keys.iter().map(|key| key.name.clone()).collect();
@@ -418,7 +411,7 @@ mod tests {
     #[test]
     fn no_value_is_written_twice() {
         let mut random = fastrand::Rng::with_seed(7);
-        let habits = Workload::random(&mut random, &map(1));
+        let habits = Workload::random(&mut random, &initial_map(1));
         let mut written = BTreeSet::new();
         for client in 1..4 {
             let mut chooser = CommandGenerator::new(client, random.fork());

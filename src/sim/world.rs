@@ -19,42 +19,38 @@ use super::disk_damage::DiskRepairs;
 use super::environment::{Environment, flip_bit};
 use super::event::Event;
 use super::fault_mix::FaultMix;
-use super::faults::{Counts, Fault};
-use super::inbox::Queued;
+use super::faults::{Fault, FaultCounts};
+use super::inbox::InboxItem;
 use super::invariants::Invariants;
 use super::lasting_fault::FaultTargets;
 use super::map_admin::MapAdmin;
 use super::network::{CLIENT_HOST, Delivery, Network, Side, WireId};
-use super::node::{CLUSTER, Membership, Node};
+use super::node::{CLUSTER_ID, Membership, Node};
 use super::packet::Packet;
-use super::shape::Shape;
-use super::turn::TurnEnd;
+use super::shape::Spec;
+use super::turn::TurnOutcome;
 
 /// A simulated cluster with its clients' connections.
 #[derive(Debug)]
 pub struct World {
-    pub(super) shape: Shape,
+    pub(super) shape: Spec,
     pub(super) env: Environment,
     pub(super) nodes: VecMap<NodeId, Node>,
     /// Maps the clients' connection IDs to the network's.
     wire_ids: VecMap<ConnectionId, WireId>,
     /// Maps the network's connection IDs to the clients'.
     connections: VecMap<WireId, ConnectionId>,
-    /// When each client wants to be woken.
+    /// The wake-up time of each client.
     timers: VecMap<u64, Time>,
     pub(super) invariants: Invariants,
     /// The invariant checkers of the clusters that nodes bootstrap in lifecycle runs.
     cluster_invariants: VecMap<ClusterId, Invariants>,
     /// The counts of injected faults. The network counts packet faults separately.
-    pub(super) fault_counts: Counts,
-    /// The enabled kinds of random faults and their rates.
+    pub(super) fault_counts: FaultCounts,
     pub(super) fault_mix: FaultMix,
-    /// The nodes with damaged disks, and the state of their repair.
     pub(super) repairs: DiskRepairs,
-    /// The simulated operator who changes the shard map.
     pub(super) map_admin: MapAdmin,
-    /// The nodes, groups and slots that a lasting fault affects.
-    pub(super) targets: FaultTargets,
+    pub(super) fault_targets: FaultTargets,
 }
 
 /// A connection or timer event for a simulated client.
@@ -107,7 +103,7 @@ impl ClientEvent {
 
 impl World {
     /// Creates a cluster that is about to start for the first time. All of its randomness derives from `seed`.
-    pub fn new(seed: u64, shape: Shape) -> Self {
+    pub fn new(seed: u64, shape: Spec) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let map = Rc::new(shape.map());
         let network = Network::new(shape.network, shape.lossy_links, random.fork());
@@ -124,7 +120,8 @@ impl World {
         }
         let (wire_ids, connections, timers) = Default::default();
         let invariants = Invariants::default();
-        let (fault_counts, fault_mix) = (Counts::default(), FaultMix::new(&shape, random.fork()));
+        let (fault_counts, fault_mix) =
+            (FaultCounts::default(), FaultMix::new(&shape, random.fork()));
         let repairs = DiskRepairs::new(random.fork());
         let map_admin = MapAdmin::new(random.fork());
         Self {
@@ -140,7 +137,7 @@ impl World {
             fault_mix,
             repairs,
             map_admin,
-            targets: FaultTargets::default(),
+            fault_targets: FaultTargets::default(),
         }
     }
 
@@ -186,7 +183,7 @@ impl World {
             return self.send_intact(connection, bytes);
         }
         let mut bytes = bytes.to_vec();
-        flip_bit(&mut bytes, self.fault_mix.random(Fault::FlippedBit));
+        flip_bit(&mut bytes, self.fault_mix.rng_for(Fault::FlippedBit));
         self.fault_counts.increment(Fault::FlippedBit);
         self.send_intact(connection, &bytes);
     }
@@ -274,15 +271,15 @@ impl World {
         match event {
             Event::RunCore(place) => {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
-                let turned = node.turn(&mut self.env, place.process_id, place.core);
-                if turned != TurnEnd::Idle {
+                let turned = node.run_core(&mut self.env, place.process_id, place.core);
+                if turned != TurnOutcome::Idle {
                     let invariants = match node.identity.cluster {
-                        CLUSTER => &mut self.invariants,
+                        CLUSTER_ID => &mut self.invariants,
                         cluster => self.cluster_invariants.entry(cluster).or_default(),
                     };
                     invariants.observe(&mut self.env, node, place.core);
                 }
-                if turned == TurnEnd::Crashed {
+                if turned == TurnOutcome::Crashed {
                     node.kill(&mut self.env);
                     self.on_process_death(place.node, Fault::Crash);
                 }
@@ -336,7 +333,7 @@ impl World {
         self.env.version_max = version_max;
         for process in self.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
             process.broadcast(&mut self.env, || {
-                Queued::Input(Input::CapClusterVersion { version_max })
+                InboxItem::Input(Input::CapClusterVersion { version_max })
             });
         }
     }

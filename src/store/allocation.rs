@@ -6,13 +6,13 @@ use std::ops::{Add, Sub};
 use sunstar_base::Rules;
 
 /// The largest increase in a memory estimate when a value grows by one byte.
-pub const GROWTH_MAX: u64 = 64 << 10;
+pub const ESTIMATE_STEP_MAX: u64 = 64 << 10;
 
 /// Rounds `bytes` (at least 2) up to the allocator's size class. There are four classes per power of two.
 #[inline]
 pub(crate) fn allocated_size(bytes: u64) -> u64 {
     let last = bytes - 1;
-    let step = (1 << last.ilog2() >> 2).clamp(16, GROWTH_MAX);
+    let step = (1 << last.ilog2() >> 2).clamp(16, ESTIMATE_STEP_MAX);
     (last | (step - 1)) + 1
 }
 

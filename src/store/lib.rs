@@ -10,11 +10,11 @@
 //! | To | Use |
 //! |---|---|
 //! | Set the version and the time for subsequent operations | [`SlotTables::set_log_context`](slots::SlotTables::set_log_context) |
-//! | Read a key | [`SlotTables::live`](slots::SlotTables::live), which gives an [`Entry`](table::Entry) |
+//! | Read a key | [`SlotTables::live_entry`](slots::SlotTables::live_entry), which gives an [`Entry`](table::Entry) |
 //! | Change a key | [`SlotTables::live_cursor`](slots::SlotTables::live_cursor), which gives a [`KeyCursor`](slots::KeyCursor) |
 //! | Undo changes | [`SlotTables::begin_journal`](slots::SlotTables::begin_journal), then `commit` or `undo` |
 //! | Learn what has changed | [`effects`] |
-//! | Take a snapshot | [`SlotTables::share_pages`](slots::SlotTables::share_pages) |
+//! | Take a snapshot | [`SlotTables::snapshot_pages`](slots::SlotTables::snapshot_pages) |
 //! | Move or back up a slot | [`transfer`] |
 //!
 //! **Invariant:** other crates can read tables and entries, but change a key only through a cursor. So hashes, counts,

@@ -21,7 +21,7 @@ use webpki::VerifiedPath;
 use crate::certificate::Certificate;
 use crate::error::is_wrong_purpose;
 use crate::leaf::Leaf;
-use crate::names::canonical;
+use crate::names::canonical_name;
 use crate::path;
 use crate::powers::Purpose;
 
@@ -49,7 +49,7 @@ pub(crate) struct TrustedCert {
 impl TrustedCert {
     pub(crate) fn new(der: CertificateDer<'static>) -> Result<Self, Error> {
         let anchor = webpki::anchor_from_trusted_cert(&der).ok().map(|it| it.to_owned());
-        let is_authority = Certificate::parse(&der).map(|it| it.is_authority());
+        let is_authority = Certificate::parse(&der).map(|it| it.is_ca());
         let (anchor, is_authority) =
             anchor.zip(is_authority).ok_or(CertificateError::BadEncoding)?;
         Ok(Self { der, anchor, is_authority, chains: Vec::new() })
@@ -133,7 +133,7 @@ impl Authorities {
         let repeated = usize::from(sent.is_empty() && *end.der == *leaf.der);
         let mut refusals = Vec::new();
         for lineage in self.chains(end) {
-            match path::check(&[&start, &lineage[repeated..]].concat(), purpose, now) {
+            match path::validate_chain(&[&start, &lineage[repeated..]].concat(), purpose, now) {
                 Ok(until) => return Ok(until),
                 Err(error) => refusals.push(error),
             }
@@ -163,9 +163,9 @@ fn most_relevant_error(refusals: impl Iterator<Item = Error>) -> Error {
 
 /// For each certificate, the indices of those that have signed it. A root has none.
 fn issuers_among(all: &[Certificate<'_>]) -> Vec<Vec<usize>> {
-    let subjects: Vec<_> = all.iter().map(|it| canonical(it.subject())).collect();
+    let subjects: Vec<_> = all.iter().map(|it| canonical_name(it.subject())).collect();
     let issuers_of = |own: &Certificate<'_>| {
-        let (issuer, is_self_issued) = (canonical(own.issuer()), own.is_self_issued());
+        let (issuer, is_self_issued) = (canonical_name(own.issuer()), own.is_self_issued());
         let mut named: Vec<_> = (0..all.len())
             .filter(|&it| subjects[it] == issuer && !all[it].has_same_identity(own))
             .collect();

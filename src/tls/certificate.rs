@@ -9,9 +9,10 @@ use der::asn1::{GeneralizedTime, UtcTime};
 use rustls::pki_types::UnixTime;
 
 use crate::elements::{
-    EXTENSIONS, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, children, content, value_of,
+    EXTENSIONS, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, children, der_content,
+    value_for_oid,
 };
-use crate::names::canonical;
+use crate::names::canonical_name;
 
 /// A parsed but unverified X.509 certificate. Each field is a complete DER element.
 #[derive(Clone)]
@@ -22,7 +23,7 @@ pub(crate) struct Certificate<'a> {
     pub(crate) signature: &'a [u8],
     pub(crate) is_v3: bool,
     /// The serial number, signature algorithm, issuer, validity, subject and public key.
-    pub(crate) fields: [&'a [u8]; 6],
+    pub(crate) tbs_fields: [&'a [u8]; 6],
     pub(crate) extensions: Vec<&'a [u8]>,
 }
 
@@ -34,42 +35,42 @@ impl<'a> Certificate<'a> {
         };
         let all = children(signed_bytes)?;
         let is_v3 = all.first() == Some(&VERSION_3);
-        let (&fields, rest) = all[usize::from(is_v3)..].split_first_chunk()?;
+        let (&tbs_fields, rest) = all[usize::from(is_v3)..].split_first_chunk()?;
         let extensions = match rest {
             [] => Vec::new(),
-            [wrapped @ [EXTENSIONS, ..]] if is_v3 => children(content(wrapped)?)?,
+            [wrapped @ [EXTENSIONS, ..]] if is_v3 => children(der_content(wrapped)?)?,
             _ => return None,
         };
-        Some(Self { signed_bytes, algorithm, signature, is_v3, fields, extensions })
+        Some(Self { signed_bytes, algorithm, signature, is_v3, tbs_fields, extensions })
     }
 
     pub(crate) const fn issuer(&self) -> &'a [u8] {
-        self.fields[2]
+        self.tbs_fields[2]
     }
 
     pub(crate) const fn subject(&self) -> &'a [u8] {
-        self.fields[4]
+        self.tbs_fields[4]
     }
 
     pub(crate) const fn key(&self) -> &'a [u8] {
-        self.fields[5]
+        self.tbs_fields[5]
     }
 
     /// Returns an extension's value. A malformed value is returned as empty, so that it does not look absent.
     pub(crate) fn extension(&self, identifier: &[u8]) -> Option<&'a [u8]> {
-        let value = self.extensions.iter().find_map(|it| value_of(it, identifier))?;
-        Some(content(value).unwrap_or_default())
+        let value = self.extensions.iter().find_map(|it| value_for_oid(it, identifier))?;
+        Some(der_content(value).unwrap_or_default())
     }
 
     /// Returns the certificate's `notBefore` and `notAfter` times.
     pub(crate) fn validity(&self) -> Option<(UnixTime, UnixTime)> {
-        let dates = children(self.fields[3])?;
-        date(dates.first()?).zip(date(dates.get(1)?))
+        let dates = children(self.tbs_fields[3])?;
+        parse_date(dates.first()?).zip(parse_date(dates.get(1)?))
     }
 
     /// Returns whether issuer and subject match, as for a root or a CA's new key signed by its old key.
     pub(crate) fn is_self_issued(&self) -> bool {
-        canonical(self.issuer()) == canonical(self.subject())
+        canonical_name(self.issuer()) == canonical_name(self.subject())
     }
 
     /// Returns whether `other` has the same subject and key, as a renewed certificate does.
@@ -78,7 +79,7 @@ impl<'a> Certificate<'a> {
     }
 }
 
-fn date(element: &[u8]) -> Option<UnixTime> {
+fn parse_date(element: &[u8]) -> Option<UnixTime> {
     let since = match element {
         // The `der` crate cannot parse years before 1970, which some roots use for `notBefore`.
         [UTC_TIME, _, b'5' | b'6', ..] => Duration::ZERO,

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, ClientConnection};
 use crate::authorities::{Authorities, TrustedCert};
 use crate::crypto::provider;
 use crate::error::{TlsError, handshake_error};
-use crate::pem::{authorities, identity};
+use crate::pem::{identity, load_ca_file};
 use crate::trust::{Mode, Verifier};
 use crate::tunnel::Tunnel;
 
@@ -28,7 +28,7 @@ impl ClientTls {
     /// # Errors
     /// If a file cannot be used.
     pub fn from_files(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Self::with_trust(Verifier::new(authorities(ca)?, Mode::Standard), own)
+        Self::with_trust(Verifier::new(load_ca_file(ca)?, Mode::Standard), own)
     }
 
     /// Like `from_files`, but skips the host name check for a server that presents a certificate from `ca`.
@@ -36,7 +36,7 @@ impl ClientTls {
     /// # Errors
     /// If a file cannot be used.
     pub fn pinning(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Self::with_trust(Verifier::new(authorities(ca)?, Mode::Pinned), own)
+        Self::with_trust(Verifier::new(load_ca_file(ca)?, Mode::Pinned), own)
     }
 
     /// Trusts the system's authorities.

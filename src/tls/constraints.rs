@@ -5,21 +5,23 @@
 
 use crate::certificate::Certificate;
 use crate::elements::{
-    COMMON_NAME, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, children, content, element, value_of,
+    COMMON_NAME, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, children, der_content, encode_der,
+    value_for_oid,
 };
-use crate::names::{attribute_values, canonical, decode_string};
+use crate::names::{attribute_values, canonical_name, decode_string};
 
 /// Returns whether all of a certificate's names satisfy `constraints`. Unparsable or incomparable names fail.
 pub(crate) fn permits(constraints: &[u8], certificate: &Certificate<'_>, is_leaf: bool) -> bool {
-    names_of(certificate, is_leaf).and_then(|names| satisfies(constraints, &names)) == Some(true)
+    names_of(certificate, is_leaf).and_then(|names| permits_names(constraints, &names))
+        == Some(true)
 }
 
 /// Returns all of a certificate's names, each encoded as a `GeneralName`.
 fn names_of(certificate: &Certificate<'_>, is_leaf: bool) -> Option<Vec<Vec<u8>>> {
     let (mut names, subject) = (Vec::new(), certificate.subject());
     for name in certificate.extension(SUBJECT_ALT_NAME).map_or(Some(Vec::new()), children)? {
-        names.push(match value_of(name, UTF8_MAILBOX).filter(|_| name[0] == OTHER_NAME) {
-            Some(wrapped) => element(MAILBOX, &[content(content(wrapped)?)?]),
+        names.push(match value_for_oid(name, UTF8_MAILBOX).filter(|_| name[0] == OTHER_NAME_TAG) {
+            Some(wrapped) => encode_der(EMAIL_TAG, &[der_content(der_content(wrapped)?)?]),
             None => name.to_vec(),
         });
     }
@@ -27,13 +29,13 @@ fn names_of(certificate: &Certificate<'_>, is_leaf: bool) -> Option<Vec<Vec<u8>>
         let hosts = attribute_values(subject, COMMON_NAME)
             .filter_map(decode_string)
             .filter(|it| looks_like_hostname(it));
-        names.extend(hosts.map(|it| element(DNS_NAME, &[it.as_bytes()])));
+        names.extend(hosts.map(|it| encode_der(DNS_NAME, &[it.as_bytes()])));
     }
     for mailbox in attribute_values(subject, EMAIL_ADDRESS) {
-        names.push(element(MAILBOX, &[content(mailbox)?]));
+        names.push(encode_der(EMAIL_TAG, &[der_content(mailbox)?]));
     }
-    if !content(subject)?.is_empty() {
-        names.push(element(DIRECTORY_NAME, &[subject]));
+    if !der_content(subject)?.is_empty() {
+        names.push(encode_der(DIRECTORY_NAME_TAG, &[subject]));
     }
     Some(names)
 }
@@ -47,7 +49,7 @@ fn looks_like_hostname(name: &str) -> bool {
     name.contains('.') && name.split('.').all(is_label)
 }
 
-fn satisfies(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
+fn permits_names(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
     for list in children(constraints)? {
         let is_excluded = list[0] != PERMITTED_SUBTREES;
         let subtrees = children(list)?.into_iter().map(children).collect::<Option<Vec<_>>>()?;
@@ -60,7 +62,9 @@ fn satisfies(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
             for subtree in &subtrees {
                 match subtree[..] {
                     [base, ..] if name_type(base) != name_type(name) => {}
-                    [base] => *is_listed.get_or_insert(false) |= covers(base, name, is_excluded)?,
+                    [base] => {
+                        *is_listed.get_or_insert(false) |= subtree_covers(base, name, is_excluded)?
+                    }
                     _ => return None,
                 }
             }
@@ -73,14 +77,14 @@ fn satisfies(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
 }
 
 fn name_type(name: &[u8]) -> (u8, Option<&[u8]>) {
-    (name[0], (name[0] == OTHER_NAME).then(|| children(name)?.first().copied()).flatten())
+    (name[0], (name[0] == OTHER_NAME_TAG).then(|| children(name)?.first().copied()).flatten())
 }
 
-fn covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {
-    let (tag, base, name) = (name[0], content(base)?, content(name)?);
+fn subtree_covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {
+    let (tag, base, name) = (name[0], der_content(base)?, der_content(name)?);
     let texts = || str::from_utf8(base).ok().zip(str::from_utf8(name).ok());
     match tag {
-        DIRECTORY_NAME => Some(canonical(name).starts_with(&canonical(base))),
+        DIRECTORY_NAME_TAG => Some(canonical_name(name).starts_with(&canonical_name(base))),
         IP_ADDRESS => {
             let (network, mask) = base.split_at(base.len() / 2);
             let mut bytes = name.iter().zip(network).zip(mask);
@@ -94,13 +98,13 @@ fn covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {
             let is_within = covers_host(base, name) || covers_host(&format!(".{base}"), name);
             Some(base.is_empty() || is_within || (is_excluded && overlaps))
         }
-        MAILBOX => {
+        EMAIL_TAG => {
             let (base, name) = texts()?;
             let (user, host) = name.rsplit_once('@')?;
             let (base_user, base_host) = base.rsplit_once('@').unwrap_or(("", base));
             Some((base_user.is_empty() || base_user == user) && covers_host(base_host, host))
         }
-        URI => {
+        URI_TAG => {
             let (base, name) = texts()?;
             let place = name.split_once("://")?.1.split(['/', '?', '#']).next()?;
             let host = place.split(':').next()?;
@@ -121,10 +125,10 @@ const COMPARISONS_MAX: usize = 250_000;
 
 // DER tags.
 const PERMITTED_SUBTREES: u8 = 0xa0;
-const OTHER_NAME: u8 = 0xa0;
-const MAILBOX: u8 = 0x81;
-const DIRECTORY_NAME: u8 = 0xa4;
-const URI: u8 = 0x86;
+const OTHER_NAME_TAG: u8 = 0xa0;
+const EMAIL_TAG: u8 = 0x81;
+const DIRECTORY_NAME_TAG: u8 = 0xa4;
+const URI_TAG: u8 = 0x86;
 
 const EMAIL_ADDRESS: &[u8] = &[0x06, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
 const UTF8_MAILBOX: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 8, 9];

@@ -20,7 +20,6 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 
 type Verifier = &'static dyn SignatureVerificationAlgorithm;
 
-/// The size of a P-521 scalar, in bytes.
 const P521_BYTES: usize = 66;
 
 #[expect(
@@ -52,12 +51,12 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     Arc::new(provider)
 });
 
-/// The cryptography behind all of Sunstar's TLS.
+/// Returns the crypto provider used for all TLS connections.
 pub fn provider() -> Arc<CryptoProvider> {
     PROVIDER.clone()
 }
 
-pub(crate) fn algorithms() -> &'static WebPkiSupportedAlgorithms {
+pub(crate) fn signature_algorithms() -> &'static WebPkiSupportedAlgorithms {
     &PROVIDER.signature_verification_algorithms
 }
 

@@ -4,27 +4,26 @@ use der::asn1::AnyRef;
 use der::{Decode, Encode, Length, Reader, SliceReader};
 
 /// Returns the value of an extension or attribute if its OID is `identifier`.
-pub(crate) fn value_of<'a>(element: &'a [u8], identifier: &[u8]) -> Option<&'a [u8]> {
+pub(crate) fn value_for_oid<'a>(element: &'a [u8], identifier: &[u8]) -> Option<&'a [u8]> {
     match children(element)?[..] {
         [found, .., value] if found == identifier => Some(value),
         _ => None,
     }
 }
 
-/// Returns the child elements of a constructed DER element.
 pub(crate) fn children(element: &[u8]) -> Option<Vec<&[u8]>> {
-    let (mut reader, mut items) = (SliceReader::new(content(element)?).ok()?, Vec::new());
+    let (mut reader, mut items) = (SliceReader::new(der_content(element)?).ok()?, Vec::new());
     while !reader.is_finished() {
         items.push(reader.tlv_bytes().ok()?);
     }
     Some(items)
 }
 
-pub(crate) fn content(element: &[u8]) -> Option<&[u8]> {
+pub(crate) fn der_content(element: &[u8]) -> Option<&[u8]> {
     AnyRef::from_der(element).ok().map(AnyRef::value)
 }
 
-pub(crate) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn encode_der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = Length::try_from(content.len()).and_then(|length| length.to_der());
     [&[tag][..], &length.expect("a certificate has at most a few megabytes"), &content].concat()
@@ -43,11 +42,11 @@ pub(crate) const IP_ADDRESS: u8 = 0x87;
 pub(crate) const EXTENSIONS: u8 = 0xa3;
 
 // Complete DER elements, including tag and length.
-pub(crate) const TRUE: &[u8] = &[0x01, 1, 0xff];
+pub(crate) const DER_TRUE: &[u8] = &[0x01, 1, 0xff];
 pub(crate) const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
 pub(crate) const COMMON_NAME: &[u8] = &[0x06, 3, 0x55, 4, 3];
 pub(crate) const KEY_USAGE: &[u8] = &[0x06, 3, 0x55, 29, 15];
 pub(crate) const SUBJECT_ALT_NAME: &[u8] = &[0x06, 3, 0x55, 29, 17];
 pub(crate) const BASIC_CONSTRAINTS: &[u8] = &[0x06, 3, 0x55, 29, 19];
 pub(crate) const NAME_CONSTRAINTS: &[u8] = &[0x06, 3, 0x55, 29, 30];
-pub(crate) const POLICIES: &[u8] = &[0x06, 3, 0x55, 29, 32];
+pub(crate) const CERT_POLICIES: &[u8] = &[0x06, 3, 0x55, 29, 32];

@@ -24,7 +24,7 @@ impl TlsError {
     }
 
     pub(crate) fn for_path(path: &Path) -> impl Fn(Error) -> Self {
-        move |error| Self::new(path, describe(&error))
+        move |error| Self::new(path, describe_tls_error(&error))
     }
 }
 
@@ -170,7 +170,7 @@ pub fn explain(error: io::Error) -> io::Error {
 }
 
 pub(crate) fn handshake_error(error: &Error) -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {}", describe(error)))
+    io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {}", describe_tls_error(error)))
 }
 
 /// Builds the error for a session that failed after a successful handshake.
@@ -184,9 +184,9 @@ pub(crate) fn session_error(error: &Error) -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, format!("TLS: {cause}"))
 }
 
-fn describe(error: &Error) -> String {
+fn describe_tls_error(error: &Error) -> String {
     match error {
-        Error::InvalidCertificate(cause) => with_remedy(cause),
+        Error::InvalidCertificate(cause) => describe_cert_error(cause),
         Error::InconsistentKeys(_) => "the private key does not match the certificate".to_owned(),
         Error::NoCertificatesPresented | Error::AlertReceived(Alert::CertificateRequired) => {
             "a client certificate is required, and none was given".to_owned()
@@ -197,7 +197,7 @@ fn describe(error: &Error) -> String {
     }
 }
 
-fn with_remedy(cause: &Certificate) -> String {
+fn describe_cert_error(cause: &Certificate) -> String {
     let any = openssl_command("DNS:HOST");
     let remedy = match cause {
         Certificate::Other(OtherError(other)) if other.is::<CertError>() => {
@@ -206,7 +206,7 @@ fn with_remedy(cause: &Certificate) -> String {
         Certificate::Other(OtherError(other)) if other.is::<InvalidIssuer>() => return other.to_string(),
         // rustls wraps the `webpki` errors that occur while it parses a certificate.
         Certificate::Other(OtherError(other)) if let Some(found) = other.downcast_ref::<webpki::Error>() => {
-            return describe(&from_webpki(found.clone()));
+            return describe_tls_error(&from_webpki(found.clone()));
         }
         Certificate::Expired | Certificate::ExpiredContext { .. } => "renew it".to_owned(),
         Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => {

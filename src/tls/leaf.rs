@@ -18,10 +18,10 @@ use rustls::{CertificateError, Error};
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use crate::certificate::Certificate;
-use crate::crypto::algorithms;
+use crate::crypto::signature_algorithms;
 use crate::elements::{
-    COMMON_NAME, DNS_NAME, EXTENSIONS, IP_ADDRESS, OCTET_STRING, POLICIES, SEQUENCE,
-    SUBJECT_ALT_NAME, TEXT_TAGS, TRUE, VERSION_3, children, content, element,
+    CERT_POLICIES, COMMON_NAME, DER_TRUE, DNS_NAME, EXTENSIONS, IP_ADDRESS, OCTET_STRING, SEQUENCE,
+    SUBJECT_ALT_NAME, TEXT_TAGS, VERSION_3, children, der_content, encode_der,
 };
 use crate::error::from_webpki;
 use crate::names::attribute_values;
@@ -32,7 +32,7 @@ use crate::powers::{Purpose, sets_ca_flag};
 pub(crate) struct Leaf<'a> {
     /// The certificate passed to `webpki`: the original, or a rewritten v3 form if `webpki` would reject it.
     pub(crate) normalized: CertificateDer<'a>,
-    /// Whether the original has a `subjectAltName`.
+    /// Whether the certificate, as the peer sent it, has a `subjectAltName`.
     pub(crate) has_alternative_names: bool,
     /// The certificate's bytes as the peer sent them.
     pub(crate) der: &'a [u8],
@@ -65,10 +65,12 @@ impl<'a> Leaf<'a> {
         let (mut normalized, mut signed_bytes) = (der.into(), original.signed_bytes.to_vec());
         if !original.is_v3 || kept.len() < original.extensions.len() || added_names.is_some() {
             kept.extend(added_names.as_deref());
-            let extensions = element(EXTENSIONS, &[&element(SEQUENCE, &kept)]);
-            signed_bytes = element(SEQUENCE, &[VERSION_3, &original.fields.concat(), &extensions]);
+            let extensions = encode_der(EXTENSIONS, &[&encode_der(SEQUENCE, &kept)]);
+            signed_bytes =
+                encode_der(SEQUENCE, &[VERSION_3, &original.tbs_fields.concat(), &extensions]);
             normalized =
-                element(SEQUENCE, &[&signed_bytes, original.algorithm, original.signature]).into();
+                encode_der(SEQUENCE, &[&signed_bytes, original.algorithm, original.signature])
+                    .into();
         }
         Some(Self { normalized, has_alternative_names, der, original, signed_bytes, added_names })
     }
@@ -91,7 +93,7 @@ impl<'a> Leaf<'a> {
     ) -> Result<(), Error> {
         let (rewritten, original) = (&self.signed_bytes[..], self.original.signed_bytes);
         let redirect = |&algorithm| RewrittenCertVerifier { algorithm, rewritten, original };
-        let redirected: Vec<_> = algorithms().all.iter().map(redirect).collect();
+        let redirected: Vec<_> = signature_algorithms().all.iter().map(redirect).collect();
         let algorithms: Vec<_> = redirected.iter().map(|it| it as _).collect();
         let leaf = EndEntityCert::try_from(&self.normalized).map_err(from_webpki)?;
         let usage = match purpose {
@@ -143,25 +145,26 @@ impl SignatureVerificationAlgorithm for RewrittenCertVerifier<'_> {
 }
 
 /// Returns whether an extension is `CA:TRUE` or critical policies, which `webpki` rejects in a leaf. Dropping them is
-/// safe: a CA [valid for handshakes](Certificate::is_for_handshakes) could issue itself a leaf, and no policy is
+/// safe: a CA [valid for handshakes](Certificate::may_be_leaf) could issue itself a leaf, and no policy is
 /// required.
 fn can_drop_extension(extension: &[u8]) -> bool {
-    sets_ca_flag(extension) || matches!(children(extension).as_deref(), Some([POLICIES, TRUE, _]))
+    sets_ca_flag(extension)
+        || matches!(children(extension).as_deref(), Some([CERT_POLICIES, DER_TRUE, _]))
 }
 
 /// A `subjectAltName` extension with those CNs of `subject` that are host names or addresses.
 fn common_names(subject: &[u8]) -> Option<Vec<u8>> {
     let texts = attribute_values(subject, COMMON_NAME)
         .filter(|it| TEXT_TAGS.contains(&it[0]))
-        .filter_map(|it| str::from_utf8(content(it)?).ok());
+        .filter_map(|it| str::from_utf8(der_content(it)?).ok());
     let name = |text: &str| match text.parse() {
-        Ok(IpAddr::V4(address)) => Some(element(IP_ADDRESS, &[&address.octets()])),
-        Ok(IpAddr::V6(address)) => Some(element(IP_ADDRESS, &[&address.octets()])),
+        Ok(IpAddr::V4(address)) => Some(encode_der(IP_ADDRESS, &[&address.octets()])),
+        Ok(IpAddr::V6(address)) => Some(encode_der(IP_ADDRESS, &[&address.octets()])),
         Err(_) => DnsName::try_from(text.strip_prefix("*.").unwrap_or(text))
             .is_ok()
-            .then(|| element(DNS_NAME, &[text.as_bytes()])),
+            .then(|| encode_der(DNS_NAME, &[text.as_bytes()])),
     };
     let names: Vec<u8> = texts.filter_map(name).flatten().collect();
-    let value = element(OCTET_STRING, &[&element(SEQUENCE, &[&names])]);
-    (!names.is_empty()).then(|| element(SEQUENCE, &[SUBJECT_ALT_NAME, &value]))
+    let value = encode_der(OCTET_STRING, &[&encode_der(SEQUENCE, &[&names])]);
+    (!names.is_empty()).then(|| encode_der(SEQUENCE, &[SUBJECT_ALT_NAME, &value]))
 }

@@ -33,6 +33,6 @@ mod tunnel;
 pub use client::{ClientTls, host_of};
 pub use crypto::provider;
 pub use error::{TlsError, explain};
-pub use node::{NodeFiles, NodeTls, Requirements};
+pub use node::{CertRequirements, NodeFiles, NodeTls};
 pub use review::CertDiagnostics;
 pub use tunnel::{HANDSHAKE_BYTE, Stream, Tunnel};

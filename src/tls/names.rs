@@ -2,10 +2,10 @@
 //!
 //! Source: RFC 5280, sections 4.1.2.4 and 7.1.
 
-use crate::elements::{BMP_STRING, COMMON_NAME, TEXT_TAGS, children, content, value_of};
+use crate::elements::{BMP_STRING, COMMON_NAME, TEXT_TAGS, children, der_content, value_for_oid};
 
 /// Normalizes a distinguished name into sets of attributes, ignoring encoding, case and spacing.
-pub(crate) fn canonical(name: &[u8]) -> Vec<Vec<Vec<u8>>> {
+pub(crate) fn canonical_name(name: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let plain = |attribute: &[u8]| {
         let [identifier, value] = children(attribute)?[..] else { return None };
         let words = decode_string(value)?.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
@@ -26,19 +26,19 @@ pub(crate) fn attribute_values<'a>(
     name: &'a [u8],
     identifier: &[u8],
 ) -> impl Iterator<Item = &'a [u8]> {
-    attributes(name).filter_map(move |it| value_of(it, identifier))
+    name_attributes(name).filter_map(move |it| value_for_oid(it, identifier))
 }
 
 /// Returns a distinguished name's CN, or else its last attribute, for use in messages.
-pub(crate) fn label(name: &[u8]) -> String {
+pub(crate) fn display_name(name: &[u8]) -> String {
     let value = attribute_values(name, COMMON_NAME)
         .last()
-        .or_else(|| children(attributes(name).last()?)?.pop());
+        .or_else(|| children(name_attributes(name).last()?)?.pop());
     value.and_then(decode_string).unwrap_or_default().chars().take(64).collect()
 }
 
 pub(crate) fn decode_string(value: &[u8]) -> Option<String> {
-    let (tag, bytes) = (*value.first()?, content(value)?);
+    let (tag, bytes) = (*value.first()?, der_content(value)?);
     if tag == BMP_STRING {
         let units = bytes.as_chunks().0.iter().copied().map(u16::from_be_bytes);
         return char::decode_utf16(units).map(Result::ok).collect();
@@ -47,6 +47,6 @@ pub(crate) fn decode_string(value: &[u8]) -> Option<String> {
     TEXT_TAGS.contains(&tag).then(|| str::from_utf8(bytes).map_or_else(latin_1, str::to_owned))
 }
 
-fn attributes(name: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn name_attributes(name: &[u8]) -> impl Iterator<Item = &[u8]> {
     children(name).into_iter().flatten().filter_map(children).flatten()
 }

@@ -18,7 +18,7 @@ use crate::client::{self, ClientTls, server_name};
 use crate::crypto::provider;
 use crate::error::{CertError, TlsError, is_wrong_purpose};
 use crate::leaf::Leaf;
-use crate::pem::{authorities, identity, trusted_certs};
+use crate::pem::{identity, load_ca_file, trusted_certs};
 use crate::powers::Purpose;
 use crate::review::CertDiagnostics;
 use crate::trust::{Mode, Verifier};
@@ -45,7 +45,7 @@ pub struct NodeFiles {
 
 /// The addresses and peers for which a node's certificates must be valid.
 #[derive(Clone, Debug, Default)]
-pub struct Requirements {
+pub struct CertRequirements {
     /// The addresses at which other nodes connect to this node.
     pub node_addresses: Vec<String>,
     /// The addresses at which clients connect to this node.
@@ -66,11 +66,11 @@ pub struct NodeTls {
     pub connector: ClientTls,
     /// The earliest expiry among the node's certificates and its peer certificate's CAs, in Unix seconds.
     pub expires_at: u64,
-    /// Whether this node's peer certificate is server-only or lacks a `subjectAltName`. If so, similar ones are accepted.
-    pub is_nonstandard: bool,
+    /// Whether this node's peer certificate is server-only or lacks a `subjectAltName`. If so, peers' may be too.
+    pub nonstandard_cert: bool,
     /// Whether the peer certificate names this node's addresses. Can be false only for a single node.
     pub covers_node_addresses: bool,
-    /// Why some clients will refuse the certificate.
+    /// A warning that explains why some clients will reject this node's certificate.
     pub warning: Option<Arc<TlsError>>,
 }
 
@@ -87,13 +87,13 @@ impl NodeTls {
     ///
     /// # Errors
     /// If a file cannot be used, or others would refuse a certificate.
-    pub fn load(files: &NodeFiles, audience: &Requirements) -> Result<Self, TlsError> {
+    pub fn load(files: &NodeFiles, audience: &CertRequirements) -> Result<Self, TlsError> {
         let public = identity(&files.certificate, &files.key)?;
         let (own, own_path) = match &files.peer_identity {
             Some((certificate, key)) => (identity(certificate, key)?, certificate),
             None => (public.clone(), &files.certificate),
         };
-        let of_nodes = authorities(&files.ca)?;
+        let of_nodes = load_ca_file(&files.ca)?;
         let form =
             PeerCertInfo::check(&own.cert, &of_nodes).map_err(TlsError::for_path(own_path))?;
         if form.is_for_servers_only && files.client_ca.is_some() && !audience.is_single_node {
@@ -120,7 +120,7 @@ impl NodeTls {
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let nodes =
-            Verifier::new(of_nodes, if is_lenient { Mode::LenientNode } else { Mode::Node });
+            Verifier::new(of_nodes, if is_lenient { Mode::LenientNode } else { Mode::PeerNode });
         let mut outgoing = client::config(nodes.clone(), Some(own.clone()));
         // Also offer HTTP, because a proxy in front of an admin port rejects clients with no common ALPN protocol.
         outgoing.alpn_protocols = vec![NODE_ALPN.to_vec(), b"http/1.1".to_vec()];
@@ -133,7 +133,7 @@ impl NodeTls {
             diagnostics: Arc::new(review),
             connector: outgoing.into(),
             expires_at: form.expires_at.min(public_until).as_secs(),
-            is_nonstandard: form.is_nonstandard,
+            nonstandard_cert: form.is_nonstandard,
             covers_node_addresses,
             warning: warning.map(Arc::new),
         })
@@ -146,12 +146,12 @@ impl NodeTls {
 
     /// Starts a server-side session with another node, which must present a certificate.
     pub fn accept_node(&self) -> Tunnel {
-        accept(&self.peer_config)
+        server_tunnel(&self.peer_config)
     }
 
     /// Starts a server-side session with a client or an administrator.
     pub fn accept_client(&self) -> Tunnel {
-        accept(&self.client_config)
+        server_tunnel(&self.client_config)
     }
 }
 
@@ -205,7 +205,7 @@ fn client_verifier(
 /// and many clients check no name. Also returns whether the peer certificate names the node.
 fn check_names(
     files: &NodeFiles,
-    audience: &Requirements,
+    audience: &CertRequirements,
     [own, public]: [&CertifiedKey; 2],
     is_unusual: bool,
 ) -> Result<(bool, Option<TlsError>), TlsError> {
@@ -241,7 +241,7 @@ impl ResolvesServerCert for Resolver {
     }
 }
 
-fn accept(config: &Arc<ServerConfig>) -> Tunnel {
+fn server_tunnel(config: &Arc<ServerConfig>) -> Tunnel {
     Tunnel::new(
         ServerConnection::new(config.clone()).expect("the fragment size is the default").into(),
     )

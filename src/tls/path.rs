@@ -12,18 +12,18 @@ use rustls::{CertificateError, Error};
 use crate::certificate::Certificate;
 use crate::constraints;
 use crate::error::{CertError, InvalidIssuer, IssuerDefect};
-use crate::names::label;
+use crate::names::display_name;
 use crate::powers::Purpose;
 
 /// Validates a certification path for `purpose`, and returns the last second in which it is valid.
-pub(crate) fn check(
+pub(crate) fn validate_chain(
     path: &[Certificate<'_>],
     purpose: Purpose,
     now: UnixTime,
 ) -> Result<UnixTime, Error> {
     let (leaf, signers) = path.split_first().expect("a path has a leaf");
     let until = check_dates(leaf, now)?.min(check_authorities(path, 1, now)?);
-    if !leaf.is_for_handshakes() {
+    if !leaf.may_be_leaf() {
         return Err(CertError::NotForHandshakes.into());
     }
     if leaf.has_unhandled_extension() {
@@ -58,7 +58,7 @@ pub(crate) fn check_authorities(
 ) -> Result<UnixTime, InvalidIssuer> {
     let mut until = UnixTime::since_unix_epoch(Duration::MAX);
     for (index, authority) in path.iter().enumerate().skip(leaf_count) {
-        let unfit = |flaw| InvalidIssuer { name: label(authority.subject()), flaw };
+        let unfit = |flaw| InvalidIssuer { name: display_name(authority.subject()), flaw };
         until = until.min(check_authority(authority, now).map_err(unfit)?);
         check_issued_certs(authority, &path[..index], leaf_count).map_err(unfit)?;
     }
@@ -72,7 +72,7 @@ fn check_authority(authority: &Certificate<'_>, now: UnixTime) -> Result<UnixTim
     match authority.validity().ok_or(IssuerDefect::Malformed)? {
         (first, _) if now < first => Err(IssuerDefect::NotValidYet(date(first))),
         (_, last) if now > last => Err(IssuerDefect::Expired(date(last))),
-        _ if !authority.is_authority() => Err(IssuerDefect::NotCa),
+        _ if !authority.is_ca() => Err(IssuerDefect::NotCa),
         _ if authority.has_unhandled_extension() => Err(IssuerDefect::CriticalExtension),
         _ if authority.has_weak_key() => Err(IssuerDefect::WeakKey),
         (_, last) => Ok(last),
@@ -99,5 +99,5 @@ fn check_issued_certs(
     let Some(allowed) = authority.constraints() else { return Ok(()) };
     let mut bound = leaves.iter().map(|it| (it, true)).chain(between().map(|it| (it, false)));
     let beyond = bound.find(|(it, is_leaf)| !constraints::permits(allowed, it, *is_leaf));
-    beyond.map_or(Ok(()), |(it, _)| Err(IssuerDefect::NameConstraint(label(it.subject()))))
+    beyond.map_or(Ok(()), |(it, _)| Err(IssuerDefect::NameConstraint(display_name(it.subject()))))
 }

@@ -13,7 +13,7 @@ use rustls::sign::CertifiedKey;
 
 use crate::authorities::{Authorities, TrustedCert};
 use crate::crypto::provider;
-use crate::elements::{children, content};
+use crate::elements::{children, der_content};
 use crate::error::{CertError, TlsError};
 use crate::leaf::Leaf;
 
@@ -22,8 +22,8 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Loads a certificate chain, leaf first, and its private key. The two paths may name the same file.
 pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
-    let certificates = certificates(chain)?;
-    let secret = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| {
+    let certificates = load_certificates(chain)?;
+    let secret = PrivateKeyDer::from_pem_slice(&read_pem_file(key)?).map_err(|_| {
         TlsError::new(
             key,
             "it holds no unencrypted private key in PEM: convert it with \
@@ -37,7 +37,7 @@ pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Tl
             Ok(ParsedCertificate::try_from(&leaf.normalized)?.subject_public_key_info())
         })
         .map_err(TlsError::for_path(chain))?;
-    if is_compressed(&public) {
+    if is_compressed_point(&public) {
         return Err(TlsError::for_path(chain)(CertError::UnsupportedKey.into()));
     }
     if signer.public_key() != Some(public) {
@@ -47,26 +47,27 @@ pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Tl
 }
 
 /// Loads a CA file, which must hold at least one certificate.
-pub(crate) fn authorities(path: &Path) -> Result<Arc<Authorities>, TlsError> {
+pub(crate) fn load_ca_file(path: &Path) -> Result<Arc<Authorities>, TlsError> {
     Ok(Arc::new(Authorities::new(trusted_certs(path)?)))
 }
 
 pub(crate) fn trusted_certs(path: &Path) -> Result<Vec<TrustedCert>, TlsError> {
-    certificates(path)?
+    load_certificates(path)?
         .into_iter()
         .map(|it| TrustedCert::new(it).map_err(TlsError::for_path(path)))
         .collect()
 }
 
 /// Whether a public key is a point without its second coordinate, which TLS 1.3 does not allow.
-fn is_compressed(public: &[u8]) -> bool {
-    let key = children(public).and_then(|parts| content(parts.get(1)?));
+fn is_compressed_point(public: &[u8]) -> bool {
+    let key = children(public).and_then(|parts| der_content(parts.get(1)?));
     // The length check excludes Ed25519 keys, which are shorter and can start with any byte.
     matches!(key, Some([0, 2 | 3, x @ ..]) if x.len() >= 32)
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
+fn load_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let found =
+        CertificateDer::pem_slice_iter(&read_pem_file(path)?).collect::<Result<Vec<_>, _>>();
     found.ok().filter(|found| !found.is_empty()).ok_or_else(|| {
         TlsError::new(
             path,
@@ -77,7 +78,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 }
 
 /// Reads a PEM file, stripping the byte order marks and indentation that editors and templates add.
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+fn read_pem_file(path: &Path) -> Result<Vec<u8>, TlsError> {
     let mut bytes = Vec::new();
     let read =
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));

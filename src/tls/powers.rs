@@ -7,11 +7,10 @@ use der::Decode;
 
 use crate::certificate::Certificate;
 use crate::elements::{
-    BASIC_CONSTRAINTS, KEY_USAGE, NAME_CONSTRAINTS, POLICIES, SUBJECT_ALT_NAME, TRUE, children,
-    content, value_of,
+    BASIC_CONSTRAINTS, CERT_POLICIES, DER_TRUE, KEY_USAGE, NAME_CONSTRAINTS, SUBJECT_ALT_NAME,
+    children, der_content, value_for_oid,
 };
 
-/// The role, server or client, in which a certificate is presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Server,
@@ -19,19 +18,17 @@ pub(crate) enum Purpose {
 }
 
 impl<'a> Certificate<'a> {
-    /// Returns whether this certificate may sign other certificates.
-    pub(crate) fn is_authority(&self) -> bool {
-        (self.has_ca_flag() || self.is_old_root()) && self.allows_usage(KEY_USAGE, KEY_CERT_SIGN)
+    pub(crate) fn is_ca(&self) -> bool {
+        (self.has_ca_flag() || self.is_legacy_root()) && self.allows_usage(KEY_USAGE, KEY_CERT_SIGN)
     }
 
     /// Returns whether this certificate may identify a server or client. A CA with name constraints may not, because
     /// its own name would bypass those constraints.
-    pub(crate) fn is_for_handshakes(&self) -> bool {
+    pub(crate) fn may_be_leaf(&self) -> bool {
         self.allows_usage(KEY_USAGE, DIGITAL_SIGNATURE | KEY_ENCIPHERMENT | KEY_AGREEMENT)
             && !(self.has_ca_flag() && self.constraints().is_some())
     }
 
-    /// Returns whether this certificate may be the leaf of a path for `purpose`.
     pub(crate) fn is_valid_leaf_for(&self, purpose: Purpose) -> bool {
         self.may_sign_for(purpose)
             && match purpose {
@@ -63,7 +60,7 @@ impl<'a> Certificate<'a> {
     pub(crate) fn has_unhandled_extension(&self) -> bool {
         self.extensions.iter().any(|it| match children(it).as_deref() {
             None | Some([PROXY_CERT_INFO, ..]) => true,
-            Some([identifier, TRUE, _]) => !KNOWN_EXTENSIONS.contains(identifier),
+            Some([identifier, DER_TRUE, _]) => !KNOWN_EXTENSIONS.contains(identifier),
             Some(_) => false,
         })
     }
@@ -73,7 +70,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns whether this is a legacy root certificate that predates `basicConstraints`.
-    fn is_old_root(&self) -> bool {
+    fn is_legacy_root(&self) -> bool {
         let has = |identifier| self.extension(identifier).is_some();
         let says_so =
             has(KEY_USAGE) || (has(NETSCAPE_TYPE) && self.allows_usage(NETSCAPE_TYPE, NETSCAPE_CA));
@@ -83,15 +80,16 @@ impl<'a> Certificate<'a> {
     /// Returns whether the extension with the OID `identifier` is absent or has any of `bits` set.
     fn allows_usage(&self, identifier: &[u8], bits: u8) -> bool {
         // The first byte of a bit string counts its unused bits.
-        let has_bit = |it| matches!(content(it), Some([_, first, ..]) if first & bits != 0);
+        let has_bit = |it| matches!(der_content(it), Some([_, first, ..]) if first & bits != 0);
         self.extension(identifier).is_none_or(has_bit)
     }
 }
 
 /// Whether an extension says `CA:TRUE`.
 pub(crate) fn sets_ca_flag(extension: &[u8]) -> bool {
-    let constraints = value_of(extension, BASIC_CONSTRAINTS).and_then(content).and_then(content);
-    constraints.is_some_and(|it| it.starts_with(TRUE))
+    let constraints =
+        value_for_oid(extension, BASIC_CONSTRAINTS).and_then(der_content).and_then(der_content);
+    constraints.is_some_and(|it| it.starts_with(DER_TRUE))
 }
 
 // Bits of `keyUsage`.
@@ -119,7 +117,7 @@ const KNOWN_EXTENSIONS: [&[u8]; 12] = [
     NETSCAPE_TYPE,
     SUBJECT_ALT_NAME,
     NAME_CONSTRAINTS,
-    POLICIES,
+    CERT_POLICIES,
     &[0x06, 3, 0x55, 29, 33],                  // policyMappings
     &[0x06, 3, 0x55, 29, 36],                  // policyConstraints
     &[0x06, 3, 0x55, 29, 54],                  // inhibitAnyPolicy

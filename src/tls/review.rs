@@ -8,7 +8,7 @@ use rustls::pki_types::UnixTime;
 use crate::authorities::{Authorities, TrustedCert};
 use crate::certificate::Certificate;
 use crate::error::TlsError;
-use crate::names::label;
+use crate::names::display_name;
 use crate::path::check_authorities;
 use crate::powers::Purpose;
 
@@ -23,7 +23,7 @@ pub struct CertDiagnostics {
 }
 
 impl CertDiagnostics {
-    /// Reviews the first `count` certificates in `all`, which come from `file` and must be able to sign for `purposes`.
+    /// Adds diagnostics for the first `count` CAs in `all`, which come from `file` and must sign for `purposes`.
     pub(crate) fn add(
         &mut self,
         file: &Path,
@@ -33,9 +33,9 @@ impl CertDiagnostics {
     ) {
         let now = UnixTime::now();
         for listed in all.trusted[..count].iter().filter(|it| it.is_authority) {
-            let name = label(listed.certificate().subject());
+            let name = display_name(listed.certificate().subject());
             let (mut good, mut flaw) = (Vec::new(), None);
-            for lineage in equivalents(all, listed).flat_map(|it| all.chains(it)) {
+            for lineage in same_identity_certs(all, listed).flat_map(|it| all.chains(it)) {
                 match check_authorities(&lineage, 0, now) {
                     Ok(_) => good.push(lineage),
                     Err(unfit) => flaw = Some(unfit.to_string()),
@@ -44,24 +44,24 @@ impl CertDiagnostics {
             let Some(first) = good.first() else {
                 let flaw = flaw.as_deref().unwrap_or("its issuers sign each other: add their root");
                 let text = format!("certificates from {name:?} are refused, because {flaw}");
-                add_once(&mut self.warnings, file, text);
+                add_unique(&mut self.warnings, file, text);
                 continue;
             };
             for &purpose in purposes {
                 if !good.iter().any(|lineage| lineage.iter().all(|it| it.may_sign_for(purpose))) {
-                    add_once(&mut self.warnings, file, missing_usage_message(&name, purpose));
+                    add_unique(&mut self.warnings, file, missing_usage_message(&name, purpose));
                 }
             }
             for limit in first.iter().flat_map(describe_limits) {
                 let text = format!("certificates from {name:?} are refused beyond {limit}");
-                add_once(&mut self.notes, file, text);
+                add_unique(&mut self.notes, file, text);
             }
         }
     }
 }
 
 /// Returns `of` and all certificates with its subject and key, since an expired CA is harmless beside its renewal.
-fn equivalents<'a>(
+fn same_identity_certs<'a>(
     all: &'a Authorities,
     of: &TrustedCert,
 ) -> impl Iterator<Item = &'a TrustedCert> {
@@ -81,14 +81,14 @@ fn missing_usage_message(name: &str, purpose: Purpose) -> String {
 }
 
 fn describe_limits(authority: &Certificate<'_>) -> impl Iterator<Item = String> + use<> {
-    let name = label(authority.subject());
+    let name = display_name(authority.subject());
     let length = authority.path_length_max().and_then(Result::ok);
     let length = length.map(|max| format!("the path length of {name:?} (pathlen:{max})"));
     let names = authority.constraints().map(|_| format!("the name constraints of {name:?}"));
     length.into_iter().chain(names)
 }
 
-fn add_once(remarks: &mut Vec<TlsError>, file: &Path, text: String) {
+fn add_unique(remarks: &mut Vec<TlsError>, file: &Path, text: String) {
     if !remarks.iter().any(|it| it.cause == text && it.path == file) {
         remarks.push(TlsError::new(file, text));
     }

@@ -3,25 +3,25 @@
 //! bits of strength (OpenSSL's security level 2).
 
 use crate::certificate::Certificate;
-use crate::crypto::algorithms;
-use crate::elements::{children, content};
+use crate::crypto::signature_algorithms;
+use crate::elements::{children, der_content};
 
 impl Certificate<'_> {
     /// Returns whether the key of `issuer` signed this certificate, or `None` if that cannot be determined.
     pub(crate) fn is_signed_by(&self, issuer: &Certificate<'_>) -> Option<bool> {
         self.verify_signature(issuer).or_else(|| {
             let wanted = children(self.extension(AUTHORITY_KEY_ID)?)?;
-            let wanted = wanted.first().filter(|it| it[0] == KEY_ID)?;
-            Some(content(wanted)? == content(issuer.extension(SUBJECT_KEY_ID)?)?)
+            let wanted = wanted.first().filter(|it| it[0] == KEY_ID_TAG)?;
+            Some(der_content(wanted)? == der_content(issuer.extension(SUBJECT_KEY_ID)?)?)
         })
     }
 
     /// Returns whether this certificate is signed with SHA-1 or an older digest.
     pub(crate) fn has_weak_digest(&self) -> bool {
         let parts = children(self.algorithm).unwrap_or_default();
-        match parts.into_iter().filter_map(content).collect::<Vec<_>>()[..] {
+        match parts.into_iter().filter_map(der_content).collect::<Vec<_>>()[..] {
             // RSA-PSS parameters that omit the digest mean the default, SHA-1.
-            [RSA_PSS, parameters] => parameters.first() != Some(&PSS_DIGEST),
+            [RSA_PSS_OID, parameters] => parameters.first() != Some(&PSS_DIGEST),
             [identifier, ..] => WEAK_ALGORITHMS.contains(&identifier),
             [] => true,
         }
@@ -35,11 +35,11 @@ impl Certificate<'_> {
         let (algorithm, key) = self.key_parts()?;
         let algorithm = children(algorithm)?;
         let begins_with_2048_bits =
-            |numbers| Some(content(children(numbers)?.first()?)?.len() >= 256);
-        match content(algorithm.first()?)? {
-            RSA | RSA_PSS => begins_with_2048_bits(key),
-            DSA => begins_with_2048_bits(algorithm.get(1)?),
-            ELLIPTIC_CURVE => {
+            |numbers| Some(der_content(children(numbers)?.first()?)?.len() >= 256);
+        match der_content(algorithm.first()?)? {
+            RSA_OID | RSA_PSS_OID => begins_with_2048_bits(key),
+            DSA_OID => begins_with_2048_bits(algorithm.get(1)?),
+            EC_PUBLIC_KEY_OID => {
                 let coordinates = if matches!(key, [2 | 3, ..]) { 1 } else { 2 };
                 // Require a named curve, because explicit parameters could describe a weak one.
                 Some(algorithm.get(1)?[0] == OID_TAG && key.len() > coordinates * 224 / 8)
@@ -51,11 +51,11 @@ impl Certificate<'_> {
     fn verify_signature(&self, issuer: &Certificate<'_>) -> Option<bool> {
         // `ring` rejects every signature made with a short key, so its verdict would mean nothing.
         let (kind, key) = issuer.key_parts().filter(|_| !issuer.has_weak_key())?;
-        let wanted = (content(kind)?, content(self.algorithm)?);
-        let mut all = algorithms().all.iter();
+        let wanted = (der_content(kind)?, der_content(self.algorithm)?);
+        let mut all = signature_algorithms().all.iter();
         let verifier =
             all.find(|it| (&*it.public_key_alg_id(), &*it.signature_alg_id()) == wanted)?;
-        let signature = content(self.signature)?.get(1..)?;
+        let signature = der_content(self.signature)?.get(1..)?;
         let is_right = verifier.verify_signature(key, self.signed_bytes, signature).is_ok();
         // `ring` cannot read compressed points or RSA keys over 8,192 bits, so a failure with those is inconclusive.
         let is_unreadable =
@@ -66,23 +66,23 @@ impl Certificate<'_> {
     /// The key's algorithm, and its bytes.
     fn key_parts(&self) -> Option<(&[u8], &[u8])> {
         let [algorithm, bits] = children(self.key())?[..] else { return None };
-        Some((algorithm, content(bits)?.get(1..)?))
+        Some((algorithm, der_content(bits)?.get(1..)?))
     }
 }
 
 // DER tags.
 const OID_TAG: u8 = 0x06;
-const KEY_ID: u8 = 0x80;
+const KEY_ID_TAG: u8 = 0x80;
 const PSS_DIGEST: u8 = 0xa0;
 
 const SUBJECT_KEY_ID: &[u8] = &[0x06, 3, 0x55, 29, 14];
 const AUTHORITY_KEY_ID: &[u8] = &[0x06, 3, 0x55, 29, 35];
 
 // Object identifiers, without DER tag and length.
-const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
-const RSA_PSS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 10];
-const DSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x38, 4, 1];
-const ELLIPTIC_CURVE: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
+const RSA_OID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
+const RSA_PSS_OID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 10];
+const DSA_OID: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x38, 4, 1];
+const EC_PUBLIC_KEY_OID: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
 const WEAK_ALGORITHMS: [&[u8]; 8] = [
     &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 2], // RSA with MD2
     &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 3], // RSA with MD4

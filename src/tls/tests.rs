@@ -27,13 +27,13 @@ fn load(certificate: &Path, key: &Path, ca: &Authority) -> Result<NodeTls, TlsEr
         client_ca: None,
     };
     let node_addresses = vec!["a.example:1".to_owned(), "[::1]:2".to_owned()];
-    NodeTls::load(&files, &Requirements { node_addresses, ..Requirements::default() })
+    NodeTls::load(&files, &CertRequirements { node_addresses, ..CertRequirements::default() })
 }
 
 const HOSTS: &[&str] = &["a.example", "::1"];
 
 /// Sends `message` from client to server in small fragments, and returns what the server decrypts.
-fn transfer(mut client: Tunnel, server: &mut Tunnel, message: &[u8]) -> io::Result<Vec<u8>> {
+fn send_fragmented(mut client: Tunnel, server: &mut Tunnel, message: &[u8]) -> io::Result<Vec<u8>> {
     let mut received = Vec::new();
     client.encrypt(message)?;
     let (mut from, mut to) = (&mut client, server);
@@ -91,13 +91,15 @@ fn nodes_verify_each_other() {
     let node = load(&file, &file, &ca).unwrap();
     let (mut server, message) = (node.accept_node(), vec![7; 100_000]);
     assert_eq!(
-        transfer(node.connector.connect("a.example:1").unwrap(), &mut server, &message).unwrap(),
+        send_fragmented(node.connector.connect("a.example:1").unwrap(), &mut server, &message)
+            .unwrap(),
         message
     );
     assert!(server.check_name("[::1]:9").is_ok() && server.check_name("b.example:1").is_err());
 
     let bare = ClientTls::from_files(&ca.file, None).unwrap();
-    let attempt = |address, mut server| transfer(bare.connect(address).unwrap(), &mut server, b"x");
+    let attempt =
+        |address, mut server| send_fragmented(bare.connect(address).unwrap(), &mut server, b"x");
     assert_eq!(attempt("a.example:1", node.accept_client()).unwrap(), b"x");
     assert!(
         attempt("a.example:1", node.accept_node()).unwrap_err().to_string().contains("required")
@@ -107,7 +109,7 @@ fn nodes_verify_each_other() {
     );
 }
 
-/// The number of records that a session from [`pair`] may encrypt with one key.
+/// The number of records that a test session may encrypt with one key.
 const RECORDS_MAX: u64 = 1_024;
 
 fn with_record_limit(suite: SupportedCipherSuite) -> SupportedCipherSuite {

@@ -9,7 +9,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use crate::authorities::Authorities;
-use crate::crypto::algorithms;
+use crate::crypto::signature_algorithms;
 use crate::error::{CertError, is_wrong_purpose};
 use crate::leaf::Leaf;
 use crate::powers::Purpose;
@@ -25,7 +25,7 @@ pub(crate) enum Mode {
     /// A server verified against the system's CAs, without pinning.
     SystemRoots,
     /// Another node, whose certificate must have a `subjectAltName` and also be valid for client authentication.
-    Node,
+    PeerNode,
     /// A node whose certificate may be server-only or name its host only in the CN. This is less safe, because a CA may
     /// have issued such certificates to web servers or people that are not meant to be nodes.
     LenientNode,
@@ -35,19 +35,19 @@ pub(crate) enum Mode {
 #[derive(Debug)]
 pub(crate) struct Verifier {
     authorities: Arc<Authorities>,
-    party: Mode,
+    peer_kind: Mode,
     /// The CA names sent to a client, so that it can choose which certificate to present.
     subjects: Vec<DistinguishedName>,
 }
 
 impl Verifier {
-    pub(crate) fn new(authorities: Arc<Authorities>, party: Mode) -> Arc<Self> {
-        Arc::new(Self { subjects: authorities.subjects(), authorities, party })
+    pub(crate) fn new(authorities: Arc<Authorities>, peer_kind: Mode) -> Arc<Self> {
+        Arc::new(Self { subjects: authorities.subjects(), authorities, peer_kind })
     }
 
     fn parse_host_cert<'a>(&self, certificate: &'a CertificateDer<'_>) -> Result<Leaf<'a>, Error> {
         let leaf = Leaf::parse_host(certificate)?;
-        if self.party == Mode::Node && !leaf.has_alternative_names {
+        if self.peer_kind == Mode::PeerNode && !leaf.has_alternative_names {
             return Err(CertError::NoAlternativeNames.into());
         }
         Ok(leaf)
@@ -64,7 +64,7 @@ macro_rules! handshake_signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let leaf = Leaf::parse_client(certificate)?;
-            verify_tls12_signature(message, &leaf.normalized, signed, algorithms())
+            verify_tls12_signature(message, &leaf.normalized, signed, signature_algorithms())
         }
 
         fn verify_tls13_signature(
@@ -74,11 +74,11 @@ macro_rules! handshake_signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let leaf = Leaf::parse_client(certificate)?;
-            verify_tls13_signature(message, &leaf.normalized, signed, algorithms())
+            verify_tls13_signature(message, &leaf.normalized, signed, signature_algorithms())
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            algorithms().supported_schemes()
+            signature_algorithms().supported_schemes()
         }
     };
 }
@@ -93,13 +93,13 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let leaf = self.parse_host_cert(certificate)?;
-        let may_pin = matches!(self.party, Mode::Standard | Mode::Pinned);
+        let may_pin = matches!(self.peer_kind, Mode::Standard | Mode::Pinned);
         let pin = may_pin.then(|| self.authorities.find_pinned(&leaf)).flatten();
         match pin {
             Some(own) => self.authorities.validate_path(&leaf, &[], own, Purpose::Server, now)?,
             None => self.authorities.verify(&leaf, intermediates, Purpose::Server, now)?,
         };
-        if pin.is_none() || (leaf.has_alternative_names && self.party == Mode::Standard) {
+        if pin.is_none() || (leaf.has_alternative_names && self.peer_kind == Mode::Standard) {
             leaf.verify_name(name)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -120,7 +120,7 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let is_node = matches!(self.party, Mode::Node | Mode::LenientNode);
+        let is_node = matches!(self.peer_kind, Mode::PeerNode | Mode::LenientNode);
         let leaf = if is_node {
             self.parse_host_cert(certificate)
         } else {
@@ -131,9 +131,9 @@ impl ClientCertVerifier for Verifier {
         match verify(Purpose::Client) {
             Err(error) if is_wrong_purpose(&error) => {
                 verify(Purpose::Server)?;
-                match self.party {
+                match self.peer_kind {
                     Mode::LenientNode => {}
-                    Mode::Node => return Err(CertError::NodeForServersOnly.into()),
+                    Mode::PeerNode => return Err(CertError::NodeForServersOnly.into()),
                     Mode::Standard | Mode::Pinned | Mode::SystemRoots => {
                         return Err(CertError::ClientForServersOnly.into());
                     }

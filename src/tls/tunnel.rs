@@ -19,7 +19,7 @@ pub const HANDSHAKE_BYTE: u8 = 22;
 const RECORD_BYTES: usize = 16 << 10;
 
 /// A server reserves 1/N of its TLS 1.2 record limit for replies to requests that it has already received.
-const RECORD_RESERVE_DIVISOR: u64 = 256;
+const RECORD_LIMIT_HEADROOM_DIVISOR: u64 = 256;
 
 /// A blocking connection, with or without TLS.
 pub trait Stream: Read + Write + Send {}
@@ -98,7 +98,7 @@ impl Tunnel {
             return false;
         };
         let limit = suite.common.confidentiality_limit;
-        self.record_count >= limit - limit / RECORD_RESERVE_DIVISOR
+        self.record_count >= limit - limit / RECORD_LIMIT_HEADROOM_DIVISOR
     }
 
     /// Queues a `close_notify` alert.

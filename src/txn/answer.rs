@@ -4,14 +4,14 @@ use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::locked_key::{self, LockedKey, locked_keys_of};
 
-use crate::dating::Timing;
+use crate::dating::Times;
 use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
 use crate::locks::ANY_OWNER;
 
-/// Replaces the first byte of [`Answer::Committed`] if a `LOCAL` call has used keys of another slot than its own.
+/// The tag byte used for [`Answer::Committed`] when a `LOCAL` call accessed keys outside its target slot.
 pub const STRAYED: u8 = 13;
 
-/// The encoding of [`Answer::Foreign`]. No reply of a command is the same.
+/// The encoding of [`Answer::Foreign`], which cannot be confused with any command's reply.
 pub const FOREIGN_KEY_ANSWER: &[u8] = &[1];
 
 /// The encoding of [`Answer::Foreign`] when a per-group step's prepare result or reply is too large.
@@ -88,14 +88,14 @@ impl<'a> Answer<'a> {
         }
     }
 
-    /// Appends the encoding of [`Self::Stamped`] up to its reply.
+    /// Appends the tag and version stamp of a [`Self::Stamped`] answer. The caller appends the read's reply.
     #[inline]
     pub fn begin_stamped(stamp: u64, out: &mut Vec<u8>) {
         out.push(2);
         out.extend_from_slice(&stamp.to_le_bytes());
     }
 
-    /// The keys that a coordinator must wait for. They follow `Busy` or `Draining` in a group that has a lock queue.
+    /// Returns the locked keys to wait for, which a group with a lock queue appends to `Busy` or `Draining`.
     pub fn wanted(bytes: &[u8]) -> Option<&[u8]> {
         let ([5, _, wanted @ ..] | [10, wanted @ ..]) = bytes else { return None };
         (wanted.len() > ANY_OWNER.len()).then_some(wanted)
@@ -115,8 +115,8 @@ impl<'a> Answer<'a> {
     /// Decodes an answer. `None` if the bytes are something else, such as a RESP reply.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (&(mut sign), mut rest) = bytes.split_first()?;
-        if Timing::from_answer(bytes).is_some() {
-            (sign, rest) = (sign - Timing::PRESENT_BIT, &rest[..rest.len() - Timing::BYTES]);
+        if Times::from_answer(bytes).is_some() {
+            (sign, rest) = (sign - Times::PRESENT_BIT, &rest[..rest.len() - Times::BYTES]);
         }
         Some(match sign {
             1 => Self::Foreign,
@@ -146,25 +146,25 @@ impl<'a> Answer<'a> {
 mod tests {
     use super::*;
 
-    const SLOT: Slot = Slot::new(0x1234).expect("below the count");
+    const SAMPLE_SLOT: Slot = Slot::new(0x1234).expect("below the count");
 
     #[test]
     fn answers_round_trip_and_differ_from_resp_replies() {
         for answer in [
             Answer::Foreign,
             Answer::Stamped(7, b"+OK\r\n"),
-            Answer::Needs(3, vec![(SLOT, b"some"), (Slot::default(), b"")]),
+            Answer::Needs(3, vec![(SAMPLE_SLOT, b"some"), (Slot::default(), b"")]),
             Answer::Receipt(b"bytes"),
             Answer::Busy(true),
             Answer::Busy(false),
-            Answer::Committed(vec![SLOT, Slot::default()], b"-ERR\r\n"),
+            Answer::Committed(vec![SAMPLE_SLOT, Slot::default()], b"-ERR\r\n"),
             Answer::Aborted,
             Answer::Alive,
             Answer::NeedsRuns,
             Answer::Draining,
-            Answer::Lacks(SLOT),
+            Answer::Lacks(SAMPLE_SLOT),
             Answer::Claims(b"12345678"),
-            Answer::Claimed(vec![LockedKey::whole(SLOT)]),
+            Answer::Claimed(vec![LockedKey::whole(SAMPLE_SLOT)]),
         ] {
             assert_eq!(Answer::read(&answer.to_bytes()), Some(answer));
         }

@@ -12,7 +12,7 @@ pub const SKEW_MAX_MS: u64 = 250;
 /// The time interval in which the replies to a transaction's commands are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// When the last key was locked.
+    /// The time at which the transaction locked its last key, in Unix milliseconds.
     pub locked_at: u64,
     /// The earliest expiry of the keys that the commands accessed.
     pub expiry: u64,
@@ -22,7 +22,7 @@ pub struct Validity {
 
 /// The timestamps that a slot appends to its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
+pub struct Times {
     /// The current time on the group's clock.
     pub now: u64,
     /// The timestamp at which the commands ran.
@@ -34,7 +34,7 @@ pub struct Timing {
 /// Extra parameters sent after the [`Transaction`](crate::Transaction) in a step. Ignored before cluster version 5.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the format")]
-pub struct Terms {
+pub struct StepParams {
     /// Identifies the transaction's lock queue entries. All attempts use the same ticket.
     pub ticket: u64,
     /// The transaction is the command of a blocked client for which a key is reserved.
@@ -44,7 +44,7 @@ pub struct Terms {
     pub is_shared: bool,
     /// The proposed timestamp in Unix milliseconds, or 0 if the coordinator knows no group's clock.
     pub date: u64,
-    /// The milliseconds that have passed since `date`.
+    /// The milliseconds that have passed since the transaction's proposed timestamp.
     pub age: u64,
     /// Whether the primary slot has confirmed the timestamp.
     pub is_confirmed: bool,
@@ -61,7 +61,7 @@ impl Default for Validity {
 }
 
 impl Validity {
-    /// Returns the interval in which both sets of replies are valid.
+    /// Returns the intersection of two validity intervals.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -77,7 +77,7 @@ impl Validity {
         Self { is_dated: self.is_dated || self.expiry != u64::MAX, ..Self::default() }
     }
 
-    /// Whether a key had expired by the time that all keys were locked.
+    /// Returns whether one of the transaction's keys expired before all of them were locked.
     pub const fn has_lapsed(self) -> bool {
         self.expiry <= self.locked_at
     }
@@ -89,21 +89,21 @@ impl Validity {
         out.push(self.is_dated.into());
     }
 
-    /// Decodes a validity from the front of `bytes`.
+    /// Decodes a validity interval from the front of `bytes`.
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (locked_at, expiry, [is_dated]) = (take_word(bytes)?, take_word(bytes)?, take(bytes)?);
         Some(Self { locked_at, expiry, is_dated: is_dated != 0 })
     }
 }
 
-impl Timing {
-    /// The size of an encoded `Timing`, in bytes.
+impl Times {
+    /// The size of an encoded `Times`, in bytes.
     pub const BYTES: usize = 33;
 
-    /// The bit that is set in the first byte of an answer which ends with a timing.
+    /// The flag in the first byte of a slot's answer which indicates that timestamps are appended to the answer.
     pub const PRESENT_BIT: u8 = 16;
 
-    /// Encodes the timing.
+    /// Encodes the timestamps for appending to a slot's answer.
     pub fn to_bytes(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(Self::BYTES);
         bytes.extend([self.now, self.ran_at].into_iter().flat_map(u64::to_le_bytes));
@@ -111,7 +111,7 @@ impl Timing {
         bytes
     }
 
-    /// The timing that an answer ends with, if any.
+    /// Decodes the timestamps at the end of a slot's answer, if it has any.
     pub fn from_answer(answer: &[u8]) -> Option<Self> {
         let [19 | 20, rest @ ..] = answer else { return None };
         let bytes = &mut &rest.last_chunk::<{ Self::BYTES }>()?[..];
@@ -123,7 +123,7 @@ impl Timing {
     }
 }
 
-impl Terms {
+impl StepParams {
     /// Returns whether a group whose clock reads `now` accepts the proposed timestamp.
     pub const fn suits(&self, now: u64) -> bool {
         self.date != 0 && now.abs_diff(self.date.saturating_add(self.age)) <= SKEW_MAX_MS

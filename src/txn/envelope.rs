@@ -22,10 +22,10 @@ use sunstar_base::Slot;
 use sunstar_base::eviction::UNTOUCHED;
 use sunstar_base::sources::SOURCES;
 
-use crate::dating::Terms;
+use crate::dating::StepParams;
 use crate::encoding::{take_argument, take_slot, take_word};
-use crate::guests::SERVE;
-use crate::locks::{LOCKS, Verb};
+use crate::guests::SERVE_COMMAND;
+use crate::locks::{LOCKS, LockOp};
 use crate::reads::TRACK_READS_PREFIX;
 use crate::step::{CROSS, EACH, GROUPED, RUNS, Step};
 use crate::transaction::Transaction;
@@ -47,15 +47,15 @@ pub enum Envelope<'a> {
     /// `READS call…`: a call whose reply is followed by the keys that its scripts have read.
     TrackReads(CallArgs<'a>),
     /// `SERVE id call…`: a blocked client's ID and its pop, which also serves the clients queued behind it.
-    Serve(&'a [u8], CallArgs<'a>),
+    ServeWaiters(&'a [u8], CallArgs<'a>),
     /// `SOURCES list call…`: the encoded list of scripts that a call needs, and the call.
-    Sources(&'a [u8], CallArgs<'a>),
+    ScriptSources(&'a [u8], CallArgs<'a>),
     /// `UNTOUCHED call…`: a read that eviction does not count as a use of its keys.
-    Untouched(CallArgs<'a>),
+    NoTouch(CallArgs<'a>),
     /// `ONCE key token sequence call…`: a call that runs at most once.
-    Once(CallArgs<'a>),
+    AtMostOnce(CallArgs<'a>),
     /// `BLOCK step id call…`: starts, renews or ends the wait of a blocking command.
-    Block {
+    BlockingWait {
         /// The action, such as `START` or `CANCEL`.
         step: &'a [u8],
         /// The ID of the blocked client.
@@ -65,13 +65,13 @@ pub enum Envelope<'a> {
     },
 }
 
-/// A [`Step`] with its arguments.
+/// A decoded request from a transaction coordinator: a [`Step`] with its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepCall<'a> {
     /// [`Step::Local`]: executes the wrapped call if this group has all its keys.
     RunIfLocal(CallArgs<'a>),
     /// [`Step::Peek`]: runs the wrapped read, and also returns a version stamp of its keys.
-    Peek(CallArgs<'a>),
+    Read(CallArgs<'a>),
     /// [`Step::Stamp`]: returns only the version stamp of the wrapped read's keys.
     Version(CallArgs<'a>),
     /// [`Step::Age`]: runs the wrapped read, and also returns the log index of its keys' last possible change.
@@ -79,7 +79,7 @@ pub enum StepCall<'a> {
     /// [`Step::Past`]: reads many slots after earlier pipeline locks are released.
     ReadAfter {
         /// The nonces of the pipeline locks to wait for. Empty on the first try, and `None` if the argument is missing.
-        awaited: Option<&'a [u8]>,
+        awaited_locks: Option<&'a [u8]>,
         /// The read command to run.
         call: CallArgs<'a>,
     },
@@ -109,23 +109,23 @@ pub enum StepCall<'a> {
         call: CallArgs<'a>,
     },
     /// [`Step::Hold`]: prepares the given requests, each encoded as an argument.
-    Stage(Header, &'a [u8], Extent),
-    /// [`Step::RequestChunk`]: reads keys for a trial run at the gateway.
-    TrialRead(Header, &'a [u8], Extent),
+    Stage(Header, &'a [u8], SlotExtent),
+    /// [`Step::Ask`]: reads keys for a trial run at the gateway.
+    TrialRead(Header, &'a [u8], SlotExtent),
     /// [`Step::Prepare`]: locks and validates the keys of a trial run at the gateway.
-    Prepare(Header, &'a [u8], Extent),
+    Prepare(Header, &'a [u8], SlotExtent),
     /// [`Step::Commit`]: validates and commits a trial run at the primary slot.
     Commit {
         /// The ID and parameters of the transaction that this step belongs to.
         header: Header,
         /// The other slots that have writes, encoded.
-        writers: &'a [u8],
+        written: &'a [u8],
         /// The calls that the primary slot runs after its writes, each as an argument.
-        closing: &'a [u8],
+        commit_calls: &'a [u8],
         /// The reads to validate and the writes to apply at the primary slot, encoded as for `Prepare`.
         body: &'a [u8],
         /// The slots that the step locks.
-        extent: Extent,
+        extent: SlotExtent,
     },
     /// [`Step::Run`]: commits a prepared slot.
     Apply(Transaction),
@@ -139,20 +139,20 @@ pub enum StepCall<'a> {
     Malformed(Option<Step>),
 }
 
-/// The argument by which a step names its transaction.
+/// The header of a transaction step, which identifies the transaction and carries its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The attempt that the step belongs to.
     pub transaction: Transaction,
     /// The lock queue ticket and the timestamp. Absent before cluster version 5.
-    pub terms: Option<Terms>,
+    pub terms: Option<StepParams>,
     /// Whether the step has the [`GROUPED`] prefix, and so covers all of the transaction's slots in the group.
     pub is_grouped: bool,
 }
 
 /// The slots that a step covers, starting at the slot that receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Extent {
+pub enum SlotExtent {
     /// Only the receiving slot.
     Slot,
     /// The range from the receiving slot to this slot, inclusive.
@@ -161,16 +161,16 @@ pub enum Extent {
     Malformed,
 }
 
-/// A [`Verb`] with its arguments.
+/// A decoded request to a group's lock table: the operation and its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockCall<'a> {
-    /// [`Verb::Queue`]: queues commands under this ticket until the encoded keys are free.
+    /// [`LockOp::Enqueue`]: queues commands under this ticket until the encoded keys are free.
     QueueCommands(u64, &'a [u8]),
-    /// [`Verb::QueueForLock`]: queues a request under this ticket to lock the encoded keys.
+    /// [`LockOp::QueueForLock`]: queues a request under this ticket to lock the encoded keys.
     QueueForLock(u64, &'a [u8]),
-    /// [`Verb::LeaveQueue`]: removes the lock queue entry with this ticket.
+    /// [`LockOp::LeaveQueue`]: removes the lock queue entry with this ticket.
     LeaveQueue(u64),
-    /// [`Verb::Lock`]: locks the keys of pipelines, where they are free.
+    /// [`LockOp::Lock`]: locks the keys of pipelines, where they are free.
     Acquire {
         /// The lock's unique ID.
         nonce: u64,
@@ -181,7 +181,7 @@ pub enum LockCall<'a> {
         /// The keys among `keys` that several commands use.
         repeated_keys: &'a [u8],
     },
-    /// [`Verb::Watch`] for a blocking command.
+    /// [`LockOp::Watch`] for a blocking command: adds its client to the wait queues of its keys.
     Watch {
         /// The ID under which the blocked client is registered in the wait queues.
         id: &'a [u8],
@@ -192,7 +192,7 @@ pub enum LockCall<'a> {
         /// The blocking command, restricted to its keys in this group.
         command: CallArgs<'a>,
     },
-    /// [`Verb::Watch`] for the result record of a `ONCE`, which a duplicate of the command may complete.
+    /// Waits for the stored result of an idempotent (`ONCE`) command, which a duplicate of the command may complete.
     WatchOnce {
         /// The ID under which the blocked client is registered in the wait queues.
         id: &'a [u8],
@@ -203,10 +203,10 @@ pub enum LockCall<'a> {
         /// The sequence number of the `ONCE` command, in decimal.
         sequence: &'a [u8],
     },
-    /// [`Verb::Unwatch`] of the watcher with this ID.
+    /// Removes the blocked client with this ID from its wait queues.
     Unwatch(&'a [u8]),
-    /// The verb's arguments are invalid, or (`None`) its name is unknown.
-    Malformed(Option<Verb>),
+    /// The lock operation's arguments are invalid. Holds `None` if the operation itself is unknown.
+    Malformed(Option<LockOp>),
 }
 
 impl<'a> Envelope<'a> {
@@ -219,23 +219,23 @@ impl<'a> Envelope<'a> {
             [RUNS, firsts, call @ ..] if !call.is_empty() => Self::WholeKeyspace(firsts, call),
             [EACH, calls @ ..] => Self::SharedCalls(calls),
             [TRACK_READS_PREFIX, call @ ..] if !call.is_empty() => Self::TrackReads(call),
-            [SERVE, id, call @ ..] => Self::Serve(id, call),
-            [SOURCES, list, call @ ..] => Self::Sources(list, call),
-            [UNTOUCHED, call @ ..] if !call.is_empty() => Self::Untouched(call),
-            [b"ONCE", _, _, _, call @ ..] => Self::Once(call),
-            [b"BLOCK", step, id, call @ ..] => Self::Block { step, id, call },
+            [SERVE_COMMAND, id, call @ ..] => Self::ServeWaiters(id, call),
+            [SOURCES, list, call @ ..] => Self::ScriptSources(list, call),
+            [UNTOUCHED, call @ ..] if !call.is_empty() => Self::NoTouch(call),
+            [b"ONCE", _, _, _, call @ ..] => Self::AtMostOnce(call),
+            [b"BLOCK", step, id, call @ ..] => Self::BlockingWait { step, id, call },
             _ => return None,
         })
     }
 
     /// Returns the client's command inside this envelope, if the envelope is only a wrapper around one.
     pub const fn wrapped_call(&self) -> Option<CallArgs<'a>> {
-        use StepCall::{Peek, ReadAge, RunIfLocal, UnderLock};
+        use StepCall::{Read, ReadAge, RunIfLocal, UnderLock};
         match *self {
             Self::WholeKeyspace(_, call)
             | Self::TrackReads(call)
-            | Self::Once(call)
-            | Self::Step(RunIfLocal(call) | Peek(call) | ReadAge(call) | UnderLock { call, .. }) => {
+            | Self::AtMostOnce(call)
+            | Self::Step(RunIfLocal(call) | Read(call) | ReadAge(call) | UnderLock { call, .. }) => {
                 Some(call)
             }
             _ => None,
@@ -283,14 +283,14 @@ impl<'a> StepCall<'a> {
         let (&first, rest) = args.split_first()?;
         Some(match (step, rest) {
             (Step::Local, _) => Self::RunIfLocal(args),
-            (Step::Peek, _) => Self::Peek(args),
+            (Step::Peek, _) => Self::Read(args),
             (Step::Stamp, _) => Self::Version(args),
             (Step::Age, _) => Self::ReadAge(args),
-            (Step::Past, []) => Self::ReadAfter { awaited: None, call: args },
-            (Step::Past, call) => Self::ReadAfter { awaited: Some(first), call },
-            (Step::Within, call @ [_, ..]) => Self::UnderLock { nonce: number(first), call },
-            (Step::Release, []) => Self::UnlockPipeline(number(first)?),
-            (Step::Claim, [keys]) => Self::LockPipeline(number(first)?, keys),
+            (Step::Past, []) => Self::ReadAfter { awaited_locks: None, call: args },
+            (Step::Past, call) => Self::ReadAfter { awaited_locks: Some(first), call },
+            (Step::Within, call @ [_, ..]) => Self::UnderLock { nonce: to_u64(first), call },
+            (Step::Release, []) => Self::UnlockPipeline(to_u64(first)?),
+            (Step::Claim, [keys]) => Self::LockPipeline(to_u64(first)?, keys),
             _ => Self::read_transaction_step(step, Header::read(first)?, rest)?,
         })
     }
@@ -302,12 +302,14 @@ impl<'a> StepCall<'a> {
                 Self::Try { header, locks_primary, votes, delegates: &[], call }
             }
             (Step::Hold, [requests, last @ ..]) if last.len() <= 1 => {
-                Self::Stage(header, requests, Extent::read(last))
+                Self::Stage(header, requests, SlotExtent::read(last))
             }
-            (Step::Ask, [body, last @ ..]) => Self::TrialRead(header, body, Extent::read(last)),
-            (Step::Prepare, [body, last @ ..]) => Self::Prepare(header, body, Extent::read(last)),
-            (Step::Commit, [writers, closing, body, last @ ..]) => {
-                Self::Commit { header, writers, closing, body, extent: Extent::read(last) }
+            (Step::Ask, [body, last @ ..]) => Self::TrialRead(header, body, SlotExtent::read(last)),
+            (Step::Prepare, [body, last @ ..]) => {
+                Self::Prepare(header, body, SlotExtent::read(last))
+            }
+            (Step::Commit, [written, commit_calls, body, last @ ..]) => {
+                Self::Commit { header, written, commit_calls, body, extent: SlotExtent::read(last) }
             }
             (Step::Run, []) => Self::Apply(header.transaction),
             (Step::Drop, []) => Self::Abort(header.transaction),
@@ -321,11 +323,11 @@ impl<'a> StepCall<'a> {
 impl Header {
     fn read(mut bytes: &[u8]) -> Option<Self> {
         let transaction = Transaction::take(&mut bytes)?;
-        Some(Self { transaction, terms: Terms::take(&mut bytes), is_grouped: false })
+        Some(Self { transaction, terms: StepParams::take(&mut bytes), is_grouped: false })
     }
 }
 
-impl Extent {
+impl SlotExtent {
     fn read(args: CallArgs<'_>) -> Self {
         match *args {
             [] => Self::Slot,
@@ -337,28 +339,28 @@ impl Extent {
 impl<'a> LockCall<'a> {
     /// Decodes the arguments after `LOCKS`.
     fn read(args: CallArgs<'a>) -> Self {
-        let verb = args.first().and_then(|name| Verb::parse(name));
+        let verb = args.first().and_then(|name| LockOp::parse(name));
         verb.and_then(|verb| Self::read_verb(verb, &args[1..])).unwrap_or(Self::Malformed(verb))
     }
 
-    fn read_verb(verb: Verb, args: CallArgs<'a>) -> Option<Self> {
+    fn read_verb(verb: LockOp, args: CallArgs<'a>) -> Option<Self> {
         Some(match (verb, args) {
-            (Verb::Queue, [ticket, keys]) => Self::QueueCommands(number(ticket)?, keys),
-            (Verb::QueueForLock, [ticket, keys]) => Self::QueueForLock(number(ticket)?, keys),
-            (Verb::LeaveQueue, [ticket]) => Self::LeaveQueue(number(ticket)?),
-            (Verb::Lock, [nonce, ticket, keys, repeated_keys]) => Self::Acquire {
-                nonce: number(nonce)?,
-                ticket: number(ticket)?,
+            (LockOp::Enqueue, [ticket, keys]) => Self::QueueCommands(to_u64(ticket)?, keys),
+            (LockOp::QueueForLock, [ticket, keys]) => Self::QueueForLock(to_u64(ticket)?, keys),
+            (LockOp::LeaveQueue, [ticket]) => Self::LeaveQueue(to_u64(ticket)?),
+            (LockOp::Lock, [nonce, ticket, keys, repeated_keys]) => Self::Acquire {
+                nonce: to_u64(nonce)?,
+                ticket: to_u64(ticket)?,
                 keys,
                 repeated_keys,
             },
-            (Verb::Watch, [id, _, left_ms, b"ONCE", token, sequence]) => {
-                Self::WatchOnce { id, remaining_ms: number(left_ms)?, token, sequence }
+            (LockOp::Watch, [id, _, left_ms, b"ONCE", token, sequence]) => {
+                Self::WatchOnce { id, remaining_ms: to_u64(left_ms)?, token, sequence }
             }
-            (Verb::Watch, [id, since, left_ms, command @ ..]) if !command.is_empty() => {
-                Self::Watch { id, start: number(since)?, left_ms: number(left_ms)?, command }
+            (LockOp::Watch, [id, since, left_ms, command @ ..]) if !command.is_empty() => {
+                Self::Watch { id, start: to_u64(since)?, left_ms: to_u64(left_ms)?, command }
             }
-            (Verb::Unwatch, [id]) => Self::Unwatch(id),
+            (LockOp::Unwatch, [id]) => Self::Unwatch(id),
             _ => return None,
         })
     }
@@ -390,7 +392,7 @@ pub fn strip_local_prefix(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x05\0\0\0LOCAL")
 }
 
-/// Whether an encoded call is a read that [needs no proof](Terms::is_provisional) that its replica is up to date.
+/// Whether an encoded call is a read that [needs no proof](StepParams::is_provisional) that its replica is up to date.
 pub fn is_provisional_read(call: &[u8]) -> bool {
     let Some((Step::Ask, mut rest)) = Step::split(call) else { return false };
     let terms = take_argument(&mut rest).and_then(Header::read).and_then(|it| it.terms);
@@ -403,10 +405,10 @@ pub const fn waiter_id<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
 }
 
 /// Returns the call inside a `ONCE` envelope, or `args` if there is no such envelope.
-pub fn without_once(args: CallArgs<'_>) -> CallArgs<'_> {
-    if let Some(Envelope::Once(call)) = Envelope::read(args) { call } else { args }
+pub fn strip_once_envelope(args: CallArgs<'_>) -> CallArgs<'_> {
+    if let Some(Envelope::AtMostOnce(call)) = Envelope::read(args) { call } else { args }
 }
 
-fn number(mut argument: &[u8]) -> Option<u64> {
+fn to_u64(mut argument: &[u8]) -> Option<u64> {
     take_word(&mut argument)
 }

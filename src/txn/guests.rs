@@ -6,22 +6,22 @@ use sunstar_base::call::{arguments_of, call_of};
 
 use crate::encoding::take_slot;
 
-/// The watcher ID suffix of a blocked client that can join another's transaction, or serve others in its own.
-pub const JOINABLE: &str = "+";
+/// The ID suffix that marks a blocked client as able to share a transaction with other blocked clients.
+pub const JOINABLE_ID_SUFFIX: &str = "+";
 
-/// Replaces [`READY`](crate::locks::READY) for a watcher that can share transactions, if the group supports [`SERVE`].
-pub const FIRST: &[u8] = b"+FIRST ";
+/// The "key is ready" reply prefix for a blocked client that can share transactions, if the group supports that.
+pub const FIRST_WAITER: &[u8] = b"+FIRST ";
 
 /// The prefix of the notice that invites a blocked client to join a transaction: a key has an element for it, but is
 /// reserved for an earlier client. The key's position follows, in decimal.
 pub const INVITED: &[u8] = b"+INVITED ";
 
 /// The `BLOCK` step by which a client joins another's transaction. A [`JoinRequest`] lies between its ID and command.
-pub const JOIN: &[u8] = b"JOIN";
+pub const JOIN_STEP: &[u8] = b"JOIN";
 
 /// The first argument of a blocking pop's transaction that also serves other blocked clients. A waiter ID and the pop
 /// follow.
-pub const SERVE: &[u8] = b"SERVE";
+pub const SERVE_COMMAND: &[u8] = b"SERVE";
 
 /// The queue position of a blocked client that joins another's transaction, and the condition for serving it.
 #[derive(Debug, PartialEq, Eq)]

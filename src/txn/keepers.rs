@@ -8,12 +8,12 @@ use sunstar_base::Slot;
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// Maps each slot of a transaction to the slot that represents its group (its *keeper*). The primary slot is one.
+/// Maps each slot of a transaction to the slot that represents its group. The primary slot represents its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keepers {
     primary: Slot,
     /// Sorted pairs of a slot and the slot that represents its group.
-    slots: Vec<[Slot; 2]>,
+    by_slot: Vec<[Slot; 2]>,
     /// The representative slot of each group, by group number. Only the coordinator fills this in.
     groups: BTreeMap<u32, Slot>,
 }
@@ -24,16 +24,16 @@ impl Keepers {
 
     /// Creates a mapping that contains only the `primary` slot, which belongs to `group`.
     pub fn new(primary: Slot, group: u32) -> Self {
-        Self { primary, slots: vec![[primary; 2]], groups: BTreeMap::from([(group, primary)]) }
+        Self { primary, by_slot: vec![[primary; 2]], groups: BTreeMap::from([(group, primary)]) }
     }
 
-    /// Adds a slot of `group` and returns its representative. A known slot keeps its old one, which may have locked it.
+    /// Adds a slot of `group` and returns its representative, which never changes, as it may hold the slot's locks.
     pub fn add(&mut self, slot: Slot, group: u32) -> Slot {
-        match self.slots.binary_search_by_key(&slot, |it| it[0]) {
-            Ok(at) => self.slots[at][1],
+        match self.by_slot.binary_search_by_key(&slot, |it| it[0]) {
+            Ok(at) => self.by_slot[at][1],
             Err(at) => {
                 let keeper = *self.groups.entry(group).or_insert(slot);
-                self.slots.insert(at, [slot, keeper]);
+                self.by_slot.insert(at, [slot, keeper]);
                 keeper
             }
         }
@@ -46,25 +46,25 @@ impl Keepers {
 
     /// Returns the slot that represents the group of `slot`, or `None` if `slot` is not part of the transaction.
     pub fn delegate_of(&self, slot: Slot) -> Option<Slot> {
-        self.slots.binary_search_by_key(&slot, |it| it[0]).ok().map(|at| self.slots[at][1])
+        self.by_slot.binary_search_by_key(&slot, |it| it[0]).ok().map(|at| self.by_slot[at][1])
     }
 
     /// Returns the slots whose representative satisfies `chosen`, in ascending order.
     pub fn represented_slots(&self, chosen: impl Fn(Slot) -> bool) -> Vec<Slot> {
-        self.slots.iter().filter(|it| chosen(it[1])).map(|it| it[0]).collect()
+        self.by_slot.iter().filter(|it| chosen(it[1])).map(|it| it[0]).collect()
     }
 
     /// Encodes each slot with its representative.
     pub fn to_bytes(&self) -> Vec<u8> {
-        bytes_of(self.slots.as_flattened())
+        bytes_of(self.by_slot.as_flattened())
     }
 
-    /// Decodes what [`Self::to_bytes`] has encoded. `None` unless the slots ascend.
+    /// Decodes the mapping that [`Self::to_bytes`] encoded. Returns `None` unless the slots are in ascending order.
     pub fn read(bytes: &[u8], primary: Slot) -> Option<Self> {
         let all = slots_of(bytes)?;
         let (slots, []) = all.as_chunks() else { return None };
         let ascends = slots.is_sorted_by(|a: &[Slot; 2], b| a[0] < b[0]);
-        ascends.then(|| Self { primary, slots: slots.to_vec(), groups: BTreeMap::new() })
+        ascends.then(|| Self { primary, by_slot: slots.to_vec(), groups: BTreeMap::new() })
     }
 }
 

@@ -14,17 +14,17 @@ pub const WAITING_PREFIX: &[u8] = b"+WAITING ";
 /// The prefix of the wait reply if the lock has outlived its lease, so that it may not be released soon.
 pub const OVERDUE_PREFIX: &[u8] = b"+WAITING overdue ";
 
-/// The prefix of the reply to [`Verb::Lock`]. The keys that could not be locked follow.
+/// The prefix of the reply to [`LockOp::Lock`]. The keys that could not be locked follow.
 pub const ACQUIRED_PREFIX: &[u8] = &[17];
 
-/// The prefix of the reply to [`Verb::Watch`] if a key was reserved. The key's position follows, in decimal.
-pub const READY: &[u8] = b"+READY ";
+/// The prefix of the reply to [`LockOp::Watch`] if a key was reserved. The key's position follows, in decimal.
+pub const KEY_READY: &[u8] = b"+READY ";
 
 /// An operation on a group's lock table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
+pub enum LockOp {
     /// Creates or renews a queue entry for commands that hit a lock.
-    Queue,
+    Enqueue,
     /// Creates or renews a queue entry for a transaction or pipeline that wants to lock the keys.
     QueueForLock,
     /// Removes a lock queue entry.
@@ -37,24 +37,24 @@ pub enum Verb {
     Unwatch,
 }
 
-const NAMES: [(Verb, &[u8]); 6] = [
-    (Verb::Queue, b"QUEUE"),
-    (Verb::QueueForLock, b"AWAIT"),
-    (Verb::LeaveQueue, b"LEAVE"),
-    (Verb::Lock, b"TAKE"),
-    (Verb::Watch, b"WATCH"),
-    (Verb::Unwatch, b"UNWATCH"),
+const OP_NAMES: [(LockOp, &[u8]); 6] = [
+    (LockOp::Enqueue, b"QUEUE"),
+    (LockOp::QueueForLock, b"AWAIT"),
+    (LockOp::LeaveQueue, b"LEAVE"),
+    (LockOp::Lock, b"TAKE"),
+    (LockOp::Watch, b"WATCH"),
+    (LockOp::Unwatch, b"UNWATCH"),
 ];
 
-impl Verb {
-    /// Looks up a verb by its wire name.
+impl LockOp {
+    /// Looks up a lock table operation by its wire name.
     pub fn parse(name: &[u8]) -> Option<Self> {
-        NAMES.iter().find(|(_, own)| *own == name).map(|&(verb, _)| verb)
+        OP_NAMES.iter().find(|(_, own)| *own == name).map(|&(verb, _)| verb)
     }
 
-    /// Encodes a `LOCKS` call of this verb with `args`.
-    pub fn call(self, args: &[&[u8]]) -> Vec<u8> {
-        call_of([LOCKS, NAMES[self as usize].1].iter().chain(args))
+    /// Encodes a `LOCKS` call of this operation with `args`.
+    pub fn encode(self, args: &[&[u8]]) -> Vec<u8> {
+        call_of([LOCKS, OP_NAMES[self as usize].1].iter().chain(args))
     }
 }
 
@@ -66,16 +66,16 @@ pub const fn lock_queue_ticket(since: u64, nonce: u64) -> u64 {
 /// The wildcard for the lock owner ID that precedes the keys in a wait request. It matches all locks on the keys.
 pub const ANY_OWNER: [u8; 8] = [0; 8];
 
-/// The reply to a call that leaves its client waiting.
+/// The `+WAITING` reply, which reports that a client was queued and when it must renew its wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Notice {
+pub struct WaitNotice {
     /// The token by which the group identifies the client when waking it.
     pub token: u64,
     /// The milliseconds after which the client must renew the wait.
     pub pause_ms: u64,
 }
 
-impl Notice {
+impl WaitNotice {
     /// Parses a `+WAITING` reply. Returns `None` for any other reply.
     #[inline]
     pub fn read(reply: &[u8]) -> Option<Self> {
@@ -85,12 +85,12 @@ impl Notice {
         Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
     }
 
-    /// Encodes the notice.
+    /// Encodes the `+WAITING` reply with its wake-up token and renewal delay.
     pub fn encode(self) -> Vec<u8> {
         self.encode_with_prefix(WAITING_PREFIX)
     }
 
-    /// Encodes the notice after [`WAITING`] or [`OVERDUE_PREFIX`].
+    /// Encodes the wait reply with the prefix `head`, which is `WAITING_PREFIX` or [`OVERDUE_PREFIX`].
     pub fn encode_with_prefix(self, head: &[u8]) -> Vec<u8> {
         [head, format!("{} {}\r\n", self.token, self.pause_ms).as_bytes()].concat()
     }

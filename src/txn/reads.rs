@@ -9,7 +9,7 @@ pub const TRACK_READS_PREFIX: &[u8] = b"READS";
 const READ_KEYS_BYTES_MAX: usize = 1 << 20;
 
 /// The keys that were read, or `None` if they were too many.
-type Keys<'a> = Option<Vec<&'a [u8]>>;
+type TrackedKeys<'a> = Option<Vec<&'a [u8]>>;
 
 /// The keys that a call's scripts have read so far, each encoded as an argument.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl ReadKeys {
         }
     }
 
-    /// Encodes the reply's trailer: the keys, then their total length. One zero byte replaces too many keys.
+    /// Encodes the keys read, then their total length. If they exceed the size limit, one zero byte replaces them.
     pub fn into_bytes(self) -> Vec<u8> {
         let mut bytes = if self.0.len() > READ_KEYS_BYTES_MAX { vec![0] } else { self.0 };
         bytes.extend(u32::try_from(bytes.len()).expect("it is bounded").to_le_bytes());
@@ -31,7 +31,7 @@ impl ReadKeys {
     }
 
     /// Splits a group's answer into the reply and the keys that were read.
-    pub fn split(told: &[u8]) -> Option<(&[u8], Keys<'_>)> {
+    pub fn split_reply(told: &[u8]) -> Option<(&[u8], TrackedKeys<'_>)> {
         let (rest, length) = told.split_last_chunk()?;
         let (reply, keys) =
             rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?);

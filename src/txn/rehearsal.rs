@@ -38,7 +38,7 @@ pub enum Cue {
 /// The reads to validate and the writes to commit after a trial run at the gateway.
 #[derive(Debug)]
 pub struct Plan {
-    /// The body of `PREPARE` for each slot, beginning with the `writers`.
+    /// The `PREPARE` payload for each slot. The slots that the trial run wrote come first.
     pub parts: SlotPayloads,
     /// The slots that the trial run wrote.
     pub writers: Vec<Slot>,
@@ -46,6 +46,6 @@ pub struct Plan {
     pub closing: Vec<u8>,
     /// The timestamp at which the trial run executed, in Unix milliseconds.
     pub date: u64,
-    /// A key has changed, so the slots are only locked for the next run, and nothing commits.
+    /// Whether a key changed during the trial run. If so, the slots are only locked for a rerun, and nothing commits.
     pub is_stale: bool,
 }

@@ -6,8 +6,8 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// The length of the first extra range that is split off after a slot found to be in another group.
-const LOOKAHEAD_MIN: u16 = 16;
+/// The length, in slots, of the first new range when a range is split at a slot that another group owns.
+const LOOKAHEAD_SLOTS_MIN: u16 = 16;
 
 /// The first slot of each range. Slot 0 is always among them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,22 +35,22 @@ impl SlotRanges {
         self.0.iter().copied()
     }
 
-    /// The first slot of the range that has `slot`.
+    /// Returns the first slot of the range that contains `slot`.
     pub fn first_of(&self, slot: Slot) -> Slot {
         self.0.range(..=slot).next_back().copied().unwrap_or_default()
     }
 
-    /// The last slot of the range that has `slot`.
+    /// Returns the last slot of the range that contains `slot`.
     pub fn last_of(&self, slot: Slot) -> Slot {
         let next = self.0.range(slot..).find(|&&first| first != slot);
         Slot::new(next.map_or(SLOT_COUNT, |next| next.number()) - 1).expect("below the count")
     }
 
-    /// Starts a new range at `slot`, and more after it. Slots migrate in order and locked ranges cannot migrate, so the
-    /// extra ranges keep the transaction from chasing a migration to its end.
+    /// Splits the range at `slot` and at growing distances after it. Slots migrate in order and locked ranges cannot
+    /// migrate, so the extra ranges keep the transaction from chasing a migration to its end.
     pub fn cut(&mut self, slot: Slot) {
         let last = self.last_of(slot);
-        let distances = std::iter::successors(Some(LOOKAHEAD_MIN), |it| it.checked_mul(4));
+        let distances = std::iter::successors(Some(LOOKAHEAD_SLOTS_MIN), |it| it.checked_mul(4));
         let ahead = distances.map_while(|distance| Slot::new(slot.number() + distance));
         self.0.extend(ahead.filter(|&first| first <= last).chain([slot]));
     }

@@ -3,7 +3,7 @@
 use sunstar_base::call::push_argument;
 use sunstar_base::sources;
 
-use crate::dating::Terms;
+use crate::dating::StepParams;
 use crate::encoding::take_argument;
 use crate::locks::LOCKS;
 use crate::transaction::Transaction;
@@ -11,10 +11,10 @@ use crate::transaction::Transaction;
 /// The first argument of every step.
 pub const CROSS: &[u8] = b"CROSS";
 
-/// The word that precedes a call which may use the whole keyspace. The first slots of its ranges follow, as one argument.
+/// The prefix of a call that may use the whole keyspace. The next argument lists each locked range's first slot.
 pub const RUNS: &[u8] = b"RUNS";
 
-/// The word that precedes several calls which share one transaction, each as an argument. Their replies are an array.
+/// The prefix of a list of calls, one per argument, that share a transaction. Their replies form an array.
 pub const EACH: &[u8] = b"EACH";
 
 /// The prefix of a step that covers all of a transaction's slots in one group.
@@ -50,7 +50,7 @@ pub enum Step {
     Drop,
     /// Returns the transaction's decision, and aborts the transaction if there is none.
     Resolve,
-    /// Removes the record of the decision.
+    /// Removes the record of the transaction's commit decision.
     Forget,
     /// Locks whole slots for pipelined commands, skipping keys that are already locked. Only in cluster version 4.
     Claim,
@@ -58,7 +58,7 @@ pub enum Step {
     Within,
     /// Releases a pipeline's lock.
     Release,
-    /// Reads, and returns the index of the last entry that may have changed the keys.
+    /// Runs a read, and also returns the index of the last log entry that may have changed its keys.
     Age,
     /// Reads many slots, after the pipeline locks that blocked its first try are released.
     Past,
@@ -70,7 +70,7 @@ pub enum Step {
     Commit,
 }
 
-const NAMES: [(Step, &[u8]); 18] = [
+const STEP_NAMES: [(Step, &[u8]); 18] = [
     (Step::Local, b"LOCAL"),
     (Step::Peek, b"PEEK"),
     (Step::Stamp, b"STAMP"),
@@ -94,14 +94,14 @@ const NAMES: [(Step, &[u8]); 18] = [
 impl Step {
     /// Looks up a step by its wire name.
     pub fn named(name: &[u8]) -> Option<Self> {
-        NAMES.iter().find(|(_, own)| *own == name).map(|&(step, _)| step)
+        STEP_NAMES.iter().find(|(_, own)| *own == name).map(|&(step, _)| step)
     }
 
     /// Encodes the start of this step's call: `CROSS` and the step's name.
     pub fn head(self) -> Vec<u8> {
         let mut call = Vec::with_capacity(160);
         call.extend_from_slice(CROSS_PREFIX);
-        push_argument(&mut call, NAMES[self as usize].1);
+        push_argument(&mut call, STEP_NAMES[self as usize].1);
         call
     }
 
@@ -113,25 +113,25 @@ impl Step {
     }
 
     /// Encodes the start of this step's call, followed by `transaction` and `terms`.
-    pub fn on_terms(self, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
-        with_header(self.head(), transaction, terms)
+    pub fn on_terms(self, transaction: &Transaction, terms: &StepParams) -> Vec<u8> {
+        append_header(self.head(), transaction, terms)
     }
 
-    /// The beginning of this step's call for a whole group: `CROSS`, [`GROUPED`] and the step's name.
+    /// Encodes the start of this step's per-group call: `CROSS`, [`GROUPED`] and the step's name.
     pub fn grouped_head(self) -> Vec<u8> {
         let mut call = Vec::with_capacity(256);
         call.extend_from_slice(CROSS_PREFIX);
         push_argument(&mut call, GROUPED);
-        push_argument(&mut call, NAMES[self as usize].1);
+        push_argument(&mut call, STEP_NAMES[self as usize].1);
         call
     }
 
-    /// Like [`Self::on_terms`], for a whole group.
-    pub fn grouped(self, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
-        with_header(self.grouped_head(), transaction, terms)
+    /// Like [`Self::on_terms`], but the encoded step covers all of the transaction's slots in one group.
+    pub fn grouped(self, transaction: &Transaction, terms: &StepParams) -> Vec<u8> {
+        append_header(self.grouped_head(), transaction, terms)
     }
 
-    /// The beginning of this step's call, followed by the nonce of a pipeline's lock.
+    /// Encodes the start of this step's call, followed by the `nonce` that identifies a pipeline's lock.
     pub fn of_claim(self, nonce: u64) -> Vec<u8> {
         let mut call = self.head();
         push_argument(&mut call, &nonce.to_le_bytes());
@@ -159,7 +159,7 @@ impl Step {
 }
 
 /// Appends the header argument, which encodes `transaction` and `terms`.
-fn with_header(mut call: Vec<u8>, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
+fn append_header(mut call: Vec<u8>, transaction: &Transaction, terms: &StepParams) -> Vec<u8> {
     let mut header = Vec::with_capacity(80);
     header.extend(transaction.to_bytes());
     terms.write(&mut header);
@@ -174,13 +174,13 @@ mod tests {
 
     use super::*;
 
-    const SLOT: Slot = Slot::new(0x1234).expect("below the count");
+    const SAMPLE_SLOT: Slot = Slot::new(0x1234).expect("below the count");
 
     #[test]
     fn steps_round_trip() {
         let transaction =
-            Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4, joins: 5 };
-        for (step, _) in NAMES {
+            Transaction { since: 1, nonce: 2, home: SAMPLE_SLOT, fence: 3, lease_ms: 4, joins: 5 };
+        for (step, _) in STEP_NAMES {
             let call = step.of(&transaction);
             let [_, name, mut bytes] = arguments_of(&call).unwrap()[..] else { panic!() };
             assert_eq!(Step::named(name), Some(step));

@@ -9,7 +9,7 @@ use crate::transaction::Transaction;
 /// The size limit of a group's report of unfinished transactions, which must fit in one message.
 const BYTES_MAX: usize = 2 << 20;
 
-/// The report size beyond which write descriptions are omitted, so that a record for every slot still fits.
+/// The size above which a report of unfinished transactions omits their commands, so that every slot still fits.
 const DESCRIBED_MAX: usize = 512 << 10;
 
 /// A record of an unfinished transaction.

@@ -24,7 +24,7 @@ pub struct Transaction {
     pub joins: u8,
 }
 
-/// A prepared slot or a decision that a group still has a record of.
+/// A stored prepare or commit decision record of a transaction that has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unfinished {
     /// The transaction that the record belongs to.

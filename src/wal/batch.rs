@@ -7,7 +7,7 @@ use sunstar_base::Index;
 use sunstar_base::checksum::crc32c;
 
 use super::damage::differs_by_one_byte;
-use super::field::{put, u32_at, u64_at};
+use super::field::{put_at, u32_at, u64_at};
 use super::planted::{PlantedBug, is_planted};
 use super::record::{DESCRIPTOR_BYTES, Descriptor, GroupRecord};
 use super::{BLOCK, BatchNumber};
@@ -15,7 +15,6 @@ use super::{BLOCK, BatchNumber};
 /// The fields of a batch header, except for its sizes and checksums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BatchHeader {
-    /// The salt of the segment that contains the batch.
     pub(super) salt: u64,
     pub(super) number: BatchNumber,
     /// All batches up to this number were durable when this batch was sealed.
@@ -23,7 +22,7 @@ pub(super) struct BatchHeader {
     /// The first batch of the oldest segment still needed when this batch was sealed.
     pub(super) log_start: BatchNumber,
     /// The process run (counted over restarts) that wrote the batch. Never decreases along a log.
-    pub(super) run_id: u32,
+    pub(super) process_run: u32,
     /// The header checksum of the previous batch.
     pub(super) prev_crc: u32,
 }
@@ -42,7 +41,7 @@ pub(super) fn encode(out: &mut Vec<u8>, header: &BatchHeader, records: &[GroupRe
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
     for record in records {
-        out.extend_from_slice(&record.descriptor());
+        out.extend_from_slice(&record.encode_descriptor());
     }
     let table_end = out.len();
     for record in records {
@@ -54,18 +53,18 @@ pub(super) fn encode(out: &mut Vec<u8>, header: &BatchHeader, records: &[GroupRe
     out.resize(out.len().next_multiple_of(BLOCK), 0);
 
     let bytes = &mut out[start..table_end];
-    put(bytes, AT_MAGIC, &MAGIC.to_le_bytes());
-    put(bytes, AT_SALT, &header.salt.to_le_bytes());
-    put(bytes, AT_NUMBER, &header.number.0.to_le_bytes());
-    put(bytes, AT_DURABLE_UPTO, &header.durable_upto.0.to_le_bytes());
-    put(bytes, AT_LOG_START, &header.log_start.0.to_le_bytes());
-    put(bytes, AT_RUN_NUMBER, &header.run_id.to_le_bytes());
-    put(bytes, AT_PREV_CRC, &header.prev_crc.to_le_bytes());
-    put(bytes, AT_RECORD_COUNT, &count.to_le_bytes());
-    put(bytes, AT_PAYLOAD_BYTES, &payload_bytes.to_le_bytes());
-    put(bytes, AT_PAYLOAD_CRC, &payload_crc.to_le_bytes());
+    put_at(bytes, AT_MAGIC, &MAGIC.to_le_bytes());
+    put_at(bytes, AT_SALT, &header.salt.to_le_bytes());
+    put_at(bytes, AT_NUMBER, &header.number.0.to_le_bytes());
+    put_at(bytes, AT_DURABLE_UPTO, &header.durable_upto.0.to_le_bytes());
+    put_at(bytes, AT_LOG_START, &header.log_start.0.to_le_bytes());
+    put_at(bytes, AT_PROCESS_RUN, &header.process_run.to_le_bytes());
+    put_at(bytes, AT_PREV_CRC, &header.prev_crc.to_le_bytes());
+    put_at(bytes, AT_RECORD_COUNT, &count.to_le_bytes());
+    put_at(bytes, AT_PAYLOAD_BYTES, &payload_bytes.to_le_bytes());
+    put_at(bytes, AT_PAYLOAD_CRC, &payload_crc.to_le_bytes());
     let crc = crc32c(&bytes[CRC_INPUT_START..]);
-    put(bytes, AT_CRC, &crc.to_le_bytes());
+    put_at(bytes, AT_CRC, &crc.to_le_bytes());
     assert_eq!(peek_table_end(bytes), bytes.len(), "the header miscounts its records");
     debug_assert_eq!(
         Batch::parse(&out[start..], header.salt).map(|read| (read.header, read.disk_bytes())),
@@ -108,7 +107,7 @@ impl<'a> Batch<'a> {
                 number: BatchNumber(u64_at(bytes, AT_NUMBER)),
                 durable_upto: BatchNumber(u64_at(bytes, AT_DURABLE_UPTO)),
                 log_start: BatchNumber(u64_at(bytes, AT_LOG_START)),
-                run_id: u32_at(bytes, AT_RUN_NUMBER),
+                process_run: u32_at(bytes, AT_PROCESS_RUN),
                 prev_crc: u32_at(bytes, AT_PREV_CRC),
             },
             crc,
@@ -118,7 +117,6 @@ impl<'a> Batch<'a> {
         })
     }
 
-    /// Whether the payload section matches its checksum.
     pub(super) fn payload_is_intact(&self) -> bool {
         crc32c(self.payload) == self.payload_crc || is_planted(PlantedBug::PayloadUnchecked)
     }
@@ -128,7 +126,6 @@ impl<'a> Batch<'a> {
         differs_by_one_byte(self.payload, self.payload_crc)
     }
 
-    /// Whether the batch has no records.
     pub(super) fn is_empty(&self) -> bool {
         self.descriptor_table.is_empty()
     }
@@ -183,7 +180,7 @@ impl<'a> Batch<'a> {
 /// Returns the unverified salt and process run of a batch header, if `bytes` starts with the batch magic.
 pub(super) fn peek_salt_and_run(bytes: &[u8]) -> Option<(u64, u32)> {
     let begins = bytes.len() >= HEADER_BYTES && u32_at(bytes, AT_MAGIC) == MAGIC;
-    begins.then(|| (u64_at(bytes, AT_SALT), u32_at(bytes, AT_RUN_NUMBER)))
+    begins.then(|| (u64_at(bytes, AT_SALT), u32_at(bytes, AT_PROCESS_RUN)))
 }
 
 /// Whether `bytes` starts with a header that matches at least three of: magic, salt, number, previous checksum.
@@ -225,16 +222,15 @@ const MAGIC: u32 = 0x5441_4253;
 
 const AT_MAGIC: usize = 0;
 const AT_CRC: usize = 4;
-/// The checksum covers everything after itself.
+/// The offset of the first checksummed byte, just after the checksum field.
 const CRC_INPUT_START: usize = 8;
 const AT_SALT: usize = 8;
 const AT_NUMBER: usize = 16;
 const AT_DURABLE_UPTO: usize = 24;
 const AT_LOG_START: usize = 32;
-const AT_RUN_NUMBER: usize = 40;
+const AT_PROCESS_RUN: usize = 40;
 const AT_PREV_CRC: usize = 44;
 const AT_RECORD_COUNT: usize = 48;
-/// The byte range of the header's record count.
 pub(super) const RECORD_COUNT_RANGE: std::ops::Range<usize> = AT_RECORD_COUNT..AT_RECORD_COUNT + 4;
 const AT_PAYLOAD_BYTES: usize = 52;
 const AT_PAYLOAD_CRC: usize = 56;

@@ -18,7 +18,7 @@ impl LogConfig {
     /// Returns the salt of the segment with sequence number `order`, started in process run `run`.
     pub(super) fn salt(&self, order: u64, run: u32) -> u64 {
         let (order, run) = if is_planted(PlantedBug::SaltReused) { (0, 0) } else { (order, run) };
-        segment::salt(self.core_seed(), order, run)
+        segment::segment_salt(self.core_seed(), order, run)
     }
 
     /// Returns the sequence number of the segment with this salt, or `None` if the salt is not from this log.

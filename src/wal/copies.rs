@@ -10,33 +10,31 @@ use sunstar_base::Index;
 
 use super::EntryRecord;
 
-/// The rewritten entries of one group that recovery has found.
 #[derive(Debug, Default)]
 pub(super) struct RewrittenEntries {
-    intact: BTreeMap<Index, EntryRecord>,
-    /// The indices of entries with a damaged copy.
-    damaged: BTreeSet<Index>,
+    intact_copies: BTreeMap<Index, EntryRecord>,
+    damaged_indices: BTreeSet<Index>,
 }
 
 impl RewrittenEntries {
     pub(super) fn add(&mut self, copy: EntryRecord) {
-        self.intact.insert(copy.index, copy);
+        self.intact_copies.insert(copy.index, copy);
     }
 
     /// Records that a copy of the entry at `index` is unreadable.
     pub(super) fn add_damaged(&mut self, index: Index) {
-        self.damaged.insert(index);
+        self.damaged_indices.insert(index);
     }
 
     /// Drops the copies from `index` on, because those entries were replaced or dropped.
     pub(super) fn truncate_from(&mut self, index: Index) {
-        self.intact.split_off(&index);
-        self.damaged.split_off(&index);
+        self.intact_copies.split_off(&index);
+        self.damaged_indices.split_off(&index);
     }
 
     /// Forgets the damaged entry copies, once a data-loss record in the log accounts for them.
     pub(super) fn forget_damage(&mut self) {
-        self.damaged.clear();
+        self.damaged_indices.clear();
     }
 
     /// Prepends to `entries` the copies whose originals are gone. Copies before a gap are skipped, because a snapshot
@@ -44,8 +42,8 @@ impl RewrittenEntries {
     pub(super) fn prepend_to(mut self, entries: &mut Vec<EntryRecord>) -> bool {
         let mut front = Vec::new();
         let mut next = entries.first().map(|entry| entry.index);
-        while let Some((index, entry)) = self.intact.pop_last() {
-            self.damaged.remove(&index);
+        while let Some((index, entry)) = self.intact_copies.pop_last() {
+            self.damaged_indices.remove(&index);
             if next.is_some_and(|next| index >= next) {
                 continue;
             }
@@ -58,6 +56,6 @@ impl RewrittenEntries {
         front.reverse();
         entries.splice(..0, front);
         let is_there = |index: &Index| entries.binary_search_by_key(index, |e| e.index).is_ok();
-        !self.damaged.iter().all(is_there)
+        !self.damaged_indices.iter().all(is_there)
     }
 }

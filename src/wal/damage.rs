@@ -21,7 +21,7 @@ use sunstar_base::checksum::crc32c;
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, Batch};
-use super::segment::scramble;
+use super::segment::mix_bits;
 use super::{BatchNumber, SegmentId};
 
 /// A range of lost batches in a log.
@@ -62,7 +62,7 @@ impl LossId {
 impl Damage {
     pub(super) fn loss_id(&self) -> LossId {
         let last = self.last_batch.0 << 1 | u64::from(self.entries.is_some());
-        LossId(scramble(scramble(self.first_batch.0) ^ last).max(1))
+        LossId(mix_bits(mix_bits(self.first_batch.0) ^ last).max(1))
     }
 
     /// Whether this damage may have destroyed a record of `group`.
@@ -73,7 +73,7 @@ impl Damage {
 }
 
 /// Whether `bytes` starts with the expected batch (`number`, `chain`), fully written but corrupted afterwards.
-pub(super) fn is_damaged(bytes: &[u8], salt: u64, number: BatchNumber, chain: u32) -> bool {
+pub(super) fn is_batch_damaged(bytes: &[u8], salt: u64, number: BatchNumber, chain: u32) -> bool {
     match Batch::parse(bytes, salt) {
         Some(batch) => {
             let header = batch.header;

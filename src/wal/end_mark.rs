@@ -16,7 +16,7 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{Micros, Time};
 
-use super::field::{put, u32_at, u64_at};
+use super::field::{put_at, u32_at, u64_at};
 use super::{BLOCK, BatchNumber, LogConfig};
 
 /// Tracks the file that records the log's last durable batch, and produces the writes to it.
@@ -31,7 +31,7 @@ pub struct EndMark {
     /// Why a slot that is not blank was ignored when the file was read.
     fault: Option<EndMarkFault>,
     /// The slot and the batch of the write in flight.
-    in_flight: Option<(usize, BatchNumber)>,
+    pending_write: Option<(usize, BatchNumber)>,
     /// The earliest time of the next write; advanced by `poll`.
     due_at: Time,
 }
@@ -60,21 +60,21 @@ pub enum EndMarkFault {
 }
 
 impl EndMark {
-    /// The name of the mark's file, in the directory of the log's segments.
+    /// The name of the end mark file, in the directory of the log's segments.
     pub const FILE_NAME: &str = "log-end";
 
-    /// The length of the mark's file.
+    /// The size of the end mark file, in bytes.
     pub const FILE_BYTES: u64 = 2 * BLOCK as u64;
 
-    /// The least time between two writes. A batch is marked within a second if a write takes less than this.
+    /// The minimum time between end mark writes. A durable batch is recorded within a second, unless a write is slower.
     pub const WRITE_INTERVAL: Micros = Micros::from_millis(400);
 
     /// Reads the mark of the log with this configuration. `file` is empty if there is none.
     pub fn read(config: LogConfig, file: &[u8]) -> Self {
         let mut mark =
-            Self { config, slots: [None; 2], fault: None, in_flight: None, due_at: Time(0) };
+            Self { config, slots: [None; 2], fault: None, pending_write: None, due_at: Time(0) };
         for (slot, block) in mark.slots.iter_mut().zip(file.chunks(BLOCK)) {
-            match decode(&config, block) {
+            match decode_slot(&config, block) {
                 Ok(batch) => *slot = batch,
                 Err(fault) => mark.fault = Some(fault),
             }
@@ -94,7 +94,7 @@ impl EndMark {
 
     /// Returns [`Self::next_write`] if no write is in flight, and the last one began a [`Self::WRITE_INTERVAL`] ago.
     pub fn poll(&mut self, now: Time, end: BatchNumber) -> Option<EndMarkWrite> {
-        if self.in_flight.is_some() || now < self.due_at {
+        if self.pending_write.is_some() || now < self.due_at {
             return None;
         }
         let write = self.next_write(end)?;
@@ -109,10 +109,10 @@ impl EndMark {
             return None;
         }
         let older = usize::from(self.slots[1] < self.slots[0]);
-        // If a write is still in flight at shutdown, use the other slot, because that write could complete last.
-        let slot = self.in_flight.map_or(older, |(busy, _)| 1 - busy);
+        // At shutdown a write may still be in flight and complete after this one, so use the file's other slot.
+        let slot = self.pending_write.map_or(older, |(busy, _)| 1 - busy);
         let batch = end.max(self.durable_batch());
-        self.in_flight = Some((slot, batch));
+        self.pending_write = Some((slot, batch));
         Some(EndMarkWrite { offset: (slot * BLOCK) as u64, bytes: encode(&self.config, batch) })
     }
 
@@ -121,31 +121,31 @@ impl EndMark {
     /// # Panics
     /// If no write is in flight.
     pub fn write_completed(&mut self) {
-        let (slot, batch) = self.in_flight.take().expect("a write of the mark is in flight");
+        let (slot, batch) = self.pending_write.take().expect("a write of the mark is in flight");
         self.slots[slot] = Some(batch);
     }
 
     /// Notes that the last write found the disk full. The next one goes to the same slot.
     pub fn write_failed(&mut self) {
-        self.in_flight = None;
+        self.pending_write = None;
     }
 }
 
 fn encode(config: &LogConfig, batch: BatchNumber) -> Vec<u8> {
     let mut block = vec![0; BLOCK];
-    put(&mut block, 0, MAGIC);
-    put(&mut block, AT_VERSION, &VERSION.to_le_bytes());
-    put(&mut block, AT_INCARNATION, &config.identity.incarnation.0.to_le_bytes());
-    put(&mut block, AT_SEED, &config.core_seed().to_le_bytes());
-    put(&mut block, AT_BATCH, &batch.0.to_le_bytes());
+    put_at(&mut block, 0, MAGIC);
+    put_at(&mut block, AT_VERSION, &VERSION.to_le_bytes());
+    put_at(&mut block, AT_INCARNATION, &config.identity.incarnation.0.to_le_bytes());
+    put_at(&mut block, AT_SEED, &config.core_seed().to_le_bytes());
+    put_at(&mut block, AT_BATCH, &batch.0.to_le_bytes());
     let crc = crc32c(&block[AT_VERSION..SLOT_BYTES]);
-    put(&mut block, AT_CRC, &crc.to_le_bytes());
-    assert_eq!(decode(config, &block), Ok(Some(batch)), "an end mark does not read back");
+    put_at(&mut block, AT_CRC, &crc.to_le_bytes());
+    assert_eq!(decode_slot(config, &block), Ok(Some(batch)), "an end mark does not read back");
     block
 }
 
-/// Returns the batch in a slot; `None` if the slot was never written.
-fn decode(config: &LogConfig, block: &[u8]) -> Result<Option<BatchNumber>, EndMarkFault> {
+/// Returns the batch number stored in one slot of the end mark file, or `None` if the slot was never written.
+fn decode_slot(config: &LogConfig, block: &[u8]) -> Result<Option<BatchNumber>, EndMarkFault> {
     if block.iter().all(|&byte| byte == 0) {
         return Ok(None);
     }

@@ -1,21 +1,17 @@
 //! Little-endian fields at fixed offsets of a byte table.
 
-/// Writes `value` at `at`.
-pub(super) fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
+pub(super) fn put_at(bytes: &mut [u8], at: usize, value: &[u8]) {
     bytes[at..at + value.len()].copy_from_slice(value);
 }
 
-/// The sixteen-bit field at `at`.
 pub(super) fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(array_at(bytes, at))
 }
 
-/// The thirty-two-bit field at `at`.
 pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(array_at(bytes, at))
 }
 
-/// The sixty-four-bit field at `at`.
 pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(array_at(bytes, at))
 }

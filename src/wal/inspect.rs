@@ -23,7 +23,7 @@ pub struct HeaderView {
     /// The number of the segment's first batch (its preamble).
     pub first_batch: BatchNumber,
     /// The process run (counted over restarts) that started the segment.
-    pub run_number: u32,
+    pub process_run: u32,
 }
 
 /// A batch whose header and descriptor table are intact.
@@ -38,7 +38,7 @@ pub struct BatchView {
     /// The oldest batch still needed when this batch was sealed.
     pub log_start: BatchNumber,
     /// The process run (counted over restarts) that wrote the batch.
-    pub run_number: u32,
+    pub process_run: u32,
     /// The checksum of the batch header.
     pub crc: u32,
     /// The header checksum of the previous batch.
@@ -128,7 +128,7 @@ impl LogView {
         let before = |other: &BatchView| {
             other.number.next() == batch.number
                 && other.crc == batch.prev_crc
-                && other.run_number <= batch.run_number
+                && other.process_run <= batch.process_run
         };
         batch.number <= BatchNumber(1) || self.batches().any(|(_, other)| before(other))
     }
@@ -161,7 +161,7 @@ fn batch_view(batch: &Batch<'_>, offset: u64, payload_is_intact: bool) -> BatchV
         number: header.number,
         durable_upto: header.durable_upto,
         log_start: header.log_start,
-        run_number: header.run_id,
+        process_run: header.process_run,
         crc: batch.crc,
         prev_crc: header.prev_crc,
         bytes: batch.disk_bytes() as u64,
@@ -185,6 +185,6 @@ fn record_view(descriptor: Descriptor<'_>) -> RecordView {
 }
 
 fn header_view(header: &SegmentHeader) -> HeaderView {
-    let SegmentHeader { identity, sequence, salt, first_batch, run_number, .. } = *header;
-    HeaderView { identity, sequence, salt, first_batch, run_number }
+    let SegmentHeader { identity, sequence, salt, first_batch, process_run, .. } = *header;
+    HeaderView { identity, sequence, salt, first_batch, process_run }
 }

@@ -12,7 +12,7 @@ use super::damage::LossId;
 use super::places::{EntryLocations, EntryRun};
 use super::planted::{PlantedBug, is_planted};
 use super::record::{GroupRecord, Record};
-use super::stretch::{Extent, Extents, ReadSpan};
+use super::stretch::{BatchExtents, Extent, ReadSpan};
 use super::{BatchNumber, HardStateRecord, LossRecord, SegmentId, SnapshotMark};
 
 /// The in-memory index of a log: its segments, per-group state and entry locations.
@@ -37,10 +37,9 @@ pub(super) struct Segment {
     /// Whether the preamble is damaged. The log cannot start with such a segment, so it is released together with its
     /// predecessor.
     preamble_damaged: bool,
-    /// The salt of the segment's batches.
     salt: u64,
     /// The positions of the segment's batches that contain entries.
-    extents: Extents,
+    extents: BatchExtents,
     /// The groups that still need this segment. Grows only in the last segment.
     group_pins: VecMap<GroupId, SegmentPin>,
     /// The last batch issued when the segment was first seen unpinned. That batch may contain the record that freed the
@@ -59,10 +58,8 @@ struct SegmentPin {
     bytes: usize,
 }
 
-/// The log's state for one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct GroupState {
-    /// The latest hard state.
     pub(super) hard_state: Option<HardStateRecord>,
     /// The snapshot position at which the group's log was last reset.
     pub(super) last_reset: Option<SnapshotMark>,
@@ -70,7 +67,7 @@ pub(super) struct GroupState {
     retired: bool,
     /// The kind of data that the group's replica may have lost.
     pub(super) data_loss: Option<LossRecord>,
-    /// The last entry, if known: the next one may follow it or replace an earlier one.
+    /// The index of the group's last entry, if known. A new entry must follow it or replace an existing one.
     last_index: Option<Index>,
     /// The last index covered by a durable snapshot; advanced by `trim`. Cleared when the group retires, because its
     /// snapshots are removed and its entries start anew if it returns.
@@ -119,14 +116,13 @@ impl SegmentIndex {
             first_batch,
             preamble_damaged: false,
             salt,
-            extents: Extents::default(),
+            extents: BatchExtents::default(),
             group_pins: VecMap::new(),
             unpinned_since: None,
             reads_in_flight: 0,
         });
     }
 
-    /// Records that the preamble of the last segment is damaged.
     pub(super) fn mark_preamble_damaged(&mut self) {
         self.segments.back_mut().expect("a preamble lies in a segment").preamble_damaged = true;
     }
@@ -179,7 +175,8 @@ impl SegmentIndex {
             Record::HardState(state) => book.hard_state = Some(*state),
             Record::RepeatedReset(mark) if book.was_reset_at(*mark) => return Ok(false),
             Record::RepeatedReset(mark) => {
-                // Either the log starts here, or the original reset record was lost along with the records after it.
+                // The repeated reset is unknown: the log starts here, or the original reset and the records after it
+                // were lost.
                 *book = GroupState {
                     last_reset: Some(*mark),
                     last_index: None,
@@ -216,7 +213,6 @@ impl SegmentIndex {
         self.groups.get(&group).is_some_and(|book| book.is_entry_dropped(index))
     }
 
-    /// Drops the group's entries after `index`.
     pub(super) fn truncate_after(&mut self, group: GroupId, index: Index) {
         let book = self.groups.entry(group).or_default();
         if book.last_index.is_none_or(|last| last <= index) {
@@ -294,7 +290,7 @@ impl SegmentIndex {
     }
 
     /// Removes the state of groups that have left this node.
-    pub(super) fn forget_retired(&mut self) {
+    pub(super) fn forget_retired_groups(&mut self) {
         self.groups.retain(|_, book| !book.retired);
     }
 
@@ -313,7 +309,7 @@ impl SegmentIndex {
     }
 
     /// Returns how many segments must be released together: the oldest, and its successors with damaged preambles.
-    fn release_unit_len(&self) -> usize {
+    fn segments_released_together(&self) -> usize {
         1 + self.segments.iter().skip(1).take_while(|segment| segment.preamble_damaged).count()
     }
 
@@ -324,7 +320,7 @@ impl SegmentIndex {
     }
 
     fn position_of_oldest(&self) -> Option<usize> {
-        let mut next = self.segments.iter().take(self.release_unit_len());
+        let mut next = self.segments.iter().take(self.segments_released_together());
         let at = next.position(|segment| !segment.group_pins.is_empty()).unwrap_or_default();
         (at + 1 < self.segments.len()).then_some(at)
     }
@@ -351,7 +347,7 @@ impl SegmentIndex {
         issued: BatchNumber,
         durable: BatchNumber,
     ) -> Option<SegmentId> {
-        let together = self.release_unit_len();
+        let together = self.segments_released_together();
         if self.segments.len() < together + self.retained_segments().max(1) {
             return None;
         }
@@ -390,12 +386,12 @@ impl SegmentIndex {
 
     /// The first entry of `group` that is still in a segment.
     pub(super) fn first_stored_index(&self, group: GroupId) -> Option<Index> {
-        self.locations.get(&group)?.first()
+        self.locations.get(&group)?.first_index()
     }
 
     /// Locates the entries of `group` from `from` on, for one read of batches up to `durable`. The read spans at most
     /// `bytes_max`, but at least one batch. Returns `None` if the first entry is not stored.
-    pub(super) fn locate(
+    pub(super) fn locate_entries(
         &self,
         group: GroupId,
         from: Index,
@@ -404,12 +400,12 @@ impl SegmentIndex {
     ) -> Option<ReadSpan> {
         let mut runs =
             self.locations.get(&group)?.runs_from(from).take_while(|run| run.batch <= durable);
-        let first = runs.next().filter(|run| run.first == from)?;
+        let first = runs.next().filter(|run| run.first_index == from)?;
         let (segment, extent) = self.batch_extent(first.batch);
         let mut stretch = ReadSpan::new(segment.id, segment.salt, extent, (group, first));
         for run in runs {
             let (segment, extent) = self.batch_extent(run.batch);
-            let follows = run.first == stretch.last_index().next();
+            let follows = run.first_index == stretch.last_index().next();
             if !follows || !stretch.extend(segment.id, extent, (group, run), bytes_max) {
                 break;
             }
@@ -417,7 +413,7 @@ impl SegmentIndex {
         Some(stretch)
     }
 
-    /// Like [`Self::locate`], for the group whose wanted entry is earliest in the log. Also includes other groups'
+    /// Like [`Self::locate_entries`], for the group whose wanted entry is earliest in the log. Also includes other groups'
     /// wanted entries within the same `bytes_max`.
     pub(super) fn locate_for_groups(
         &self,
@@ -430,7 +426,7 @@ impl SegmentIndex {
                 self.locations.get(&group).into_iter().flat_map(move |it| it.runs_from(from));
             // Stop if batch numbers decrease: reads go forwards, but a rewritten entry is stored after its successors.
             runs.scan((from, BatchNumber(0)), move |(next, batch), run| {
-                let follows = run.first == *next && (*batch..=durable).contains(&run.batch);
+                let follows = run.first_index == *next && (*batch..=durable).contains(&run.batch);
                 (*next, *batch) = (run.last().next(), run.batch);
                 follows.then_some((group, run))
             })
@@ -443,7 +439,7 @@ impl SegmentIndex {
         };
         let mut runs: Vec<_> =
             wanted.iter().flat_map(|it| runs_of(it).take_while(is_near)).collect();
-        runs.cold_sort_by_key(|(group, run)| (run.batch, *group, run.first));
+        runs.cold_sort_by_key(|(group, run)| (run.batch, *group, run.first_index));
         let mut stretch = ReadSpan::new(segment.id, segment.salt, begin, runs[0]);
         for &(group, run) in &runs[1..] {
             if !stretch.extend(segment.id, self.batch_extent(run.batch).1, (group, run), bytes_max)
@@ -459,7 +455,7 @@ impl SegmentIndex {
         let first = self.locations.get(&group)?.runs_from(from).next()?;
         let (_, extent) = self.batch_extent(first.batch);
         let segments = self.segments.range(self.segment_of(first.batch)..);
-        let ends: u64 = segments.map(|segment| segment.extents.end()).sum();
+        let ends: u64 = segments.map(|segment| segment.extents.end_offset()).sum();
         Some(ends.saturating_sub(extent.offset))
     }
 
@@ -502,7 +498,7 @@ impl SegmentIndex {
             let Some(places) = self.locations.get(&group) else { continue };
             let runs = places.runs_from(self.snapshot_index(group).next());
             let there = runs.filter(|run| batches.contains(&run.batch));
-            needed.extend(there.map(|run| ((run.batch, group, run.first), run)));
+            needed.extend(there.map(|run| ((run.batch, group, run.first_index), run)));
         }
         let extent = |batch| oldest.extents.find(oldest.first_batch, batch).expect("was placed");
         let mut needed = needed.into_iter().map(|((batch, group, _), run)| (batch, (group, run)));

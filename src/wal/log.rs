@@ -34,21 +34,20 @@ pub struct Write {
 /// The writing side of a core's log.
 ///
 /// *In*: `stage_*` (records, in the order of replay), `write_completed`, `segment_ready`, `segment_failed`, `trim`.
-/// *Out*: `seal_batch`, `seal_closing_batch` (writes), `segments_wanted` (files). *Reading*: `begin_read`, `end_read` (entries). The
+/// *Out*: `seal_batch`, `seal_closing_batch` (writes), `segments_to_create` (files). *Reading*: `begin_read`, `end_read` (entries). The
 /// rest are queries. Once per event-loop turn: stage, then `seal_batch` until nothing is staged or it returns nothing, then
-/// `segments_wanted`.
+/// `segments_to_create`.
 #[derive(Debug)]
 pub struct Log {
     config: LogConfig,
     /// The number of this process run. Higher than any found on disk.
-    run_number: u32,
+    process_run: u32,
     /// The fingerprints of the damage that recovery found.
     known_losses: Vec<LossId>,
     /// The index of all sealed records. Excludes staged ones.
-    ledger: SegmentIndex,
+    index: SegmentIndex,
     /// Records of the next batches, in order.
-    staged: Vec<GroupRecord>,
-    /// The encoded size of the staged records.
+    staged_records: Vec<GroupRecord>,
     staged_bytes: usize,
     /// The number of staged records that are rewritten entries.
     staged_copies: usize,
@@ -96,20 +95,20 @@ impl Log {
         assert!(config.segment_bytes.is_multiple_of(BLOCK as u64), "{config:?}");
         let mut log = Self {
             config,
-            run_number: recovered.run_number + u32::from(!is_planted(PlantedBug::RunReused)),
+            process_run: recovered.process_run + u32::from(!is_planted(PlantedBug::RunReused)),
             known_losses: recovered.known_losses,
-            ledger: recovered.ledger,
-            staged: Vec::new(),
+            index: recovered.segment_index,
+            staged_records: Vec::new(),
             staged_bytes: 0,
             staged_copies: 0,
             preamble_buffer: Vec::new(),
-            head: recovered.head,
+            head: recovered.write_head,
             next_sequence: recovered.next_sequence,
             last_crc: recovered.last_crc,
             logged_durable_upto: recovered.logged_durable_upto,
             last_data_batch: recovered.last_data_batch,
             window: WriteWindow::new(recovered.last_batch),
-            pool: SegmentPool::new(recovered.spares, recovered.next_id),
+            pool: SegmentPool::new(recovered.spare_segments, recovered.next_id),
         };
         for segment in recovered.released_segments {
             log.pool.release(segment, recovered.last_batch.next());
@@ -149,8 +148,8 @@ impl Log {
     /// Stops repeating the state of groups that have left this node at the start of each segment, where it would
     /// accumulate forever. Applies once their retirement is sealed. Their votes and data-loss records are lost with the
     /// old segments, so the caller must start a returning group afresh.
-    pub fn forget_retired(&mut self) {
-        self.ledger.forget_retired();
+    pub fn forget_retired_groups(&mut self) {
+        self.index.forget_retired_groups();
     }
 
     /// Stages a record that the group's replica may have lost data. Every new segment repeats the record until
@@ -173,7 +172,7 @@ impl Log {
         let record = GroupRecord { group, record };
         self.staged_bytes += record.length();
         self.staged_copies += usize::from(record.is_copy());
-        self.staged.push(record);
+        self.staged_records.push(record);
     }
 
     /// Returns the approximate encoded size of the staged records.
@@ -181,9 +180,9 @@ impl Log {
         self.staged_bytes
     }
 
-    /// Whether anything is staged.
+    /// Whether any records are staged for the next batch.
     pub fn has_staged(&self) -> bool {
-        !self.staged.is_empty()
+        !self.staged_records.is_empty()
     }
 
     /// Whether rewritten entries are staged. Their old segment stays pinned until they are sealed.
@@ -205,12 +204,12 @@ impl Log {
         if count == 0 {
             return None;
         }
-        let length = batch::encoded_len(&self.staged[..count]);
+        let length = batch::encoded_len(&self.staged_records[..count]);
         if !self.ensure_space(length + RESERVED_TAIL_BYTES, writes) {
             self.persist_release(writes);
             return None;
         }
-        let mut staged = std::mem::take(&mut self.staged);
+        let mut staged = std::mem::take(&mut self.staged_records);
         self.index_batch(&staged[..count], length);
         let number = self.issue_batch(Vec::with_capacity(length), &staged[..count], writes);
         // Reads rely on the extent recorded in the ledger, so the write must match it.
@@ -221,8 +220,8 @@ impl Log {
             self.staged_bytes -= record.length();
             self.staged_copies -= usize::from(record.is_copy());
         }
-        self.staged = staged;
-        if self.staged.is_empty() {
+        self.staged_records = staged;
+        if self.staged_records.is_empty() {
             assert_eq!((self.staged_bytes, self.staged_copies), (0, 0), "counted, but not staged");
         }
         Some(number)
@@ -272,13 +271,13 @@ impl Log {
     /// How many writes have not completed.
     #[inline]
     pub fn in_flight(&self) -> usize {
-        self.window.in_flight()
+        self.window.writes_in_flight()
     }
 
     /// Appends the segment files to create, so that spares are ready when the current one is full.
     ///
     /// Each file is requested once. After a failure the next call requests it again, so the caller must back off.
-    pub fn segments_wanted(&mut self, out: &mut Vec<SegmentId>) {
+    pub fn segments_to_create(&mut self, out: &mut Vec<SegmentId>) {
         out.extend(self.pool.replenish(self.write_position()));
     }
 
@@ -287,7 +286,7 @@ impl Log {
     pub fn awaited_segment(&self) -> Option<SegmentId> {
         let has_begun = self.next_sequence > 0;
         let blocked = has_begun && self.has_staged() && !self.has_spare() && {
-            let length = batch::encoded_len(&self.staged[..self.next_batch_len()]);
+            let length = batch::encoded_len(&self.staged_records[..self.next_batch_len()]);
             self.segment_space() < length + RESERVED_TAIL_BYTES
         };
         if blocked { self.pool.requested_segment() } else { None }
@@ -336,7 +335,7 @@ impl Log {
     }
 
     /// Whether [`Self::discard_excess_spare`] would return more segments after [`Self::seal_release_batch`].
-    pub fn has_excess_releases(&self, files_max: u64) -> bool {
+    pub fn has_excess_released_segments(&self, files_max: u64) -> bool {
         self.pool.has_unrecorded_release(self.window.last_issued())
             && self.pool.unused_count() > self.spares_allowed(files_max)
     }
@@ -358,18 +357,18 @@ impl Log {
     /// Records that a durable snapshot covers the entries of `group` up to `index`, and releases unneeded segments.
     pub fn trim(&mut self, group: GroupId, index: Index) {
         let index = if is_planted(PlantedBug::TrimsTooFar) { index.next() } else { index };
-        self.ledger.trim(group, index);
+        self.index.trim(group, index);
         self.release_segments();
     }
 
     /// Returns roughly how many bytes can be written without creating another segment file.
     pub fn free_bytes(&self) -> u64 {
-        self.segment_space() as u64 + self.pool.spares() as u64 * self.config.segment_bytes
+        self.segment_space() as u64 + self.pool.spare_count() as u64 * self.config.segment_bytes
     }
 
     /// Whether a segment is ready for when the current one is full.
     pub fn has_spare(&self) -> bool {
-        self.pool.spares() > 0
+        self.pool.spare_count() > 0
     }
 
     /// Returns the size of each segment file.
@@ -384,18 +383,18 @@ impl Log {
 
     /// How many segments are in use.
     pub fn live_segments(&self) -> usize {
-        self.ledger.segments.len()
+        self.index.segments.len()
     }
 
     /// Appends the groups whose entries keep the oldest segment in use, in order: a snapshot of each
     /// would free it, and so would writing the entries again.
     pub fn groups_pinning_oldest(&self, out: &mut Vec<PinningGroup>) {
-        self.ledger.groups_pinning_oldest(out);
+        self.index.groups_pinning_oldest(out);
     }
 
     /// The oldest segment that is needed, if it is not the one being written.
     pub fn oldest_segment(&self) -> Option<SegmentId> {
-        self.ledger.oldest_segment().map(|oldest| oldest.id)
+        self.index.oldest_segment().map(|oldest| oldest.id)
     }
 
     /// The segment being written.
@@ -409,10 +408,10 @@ impl Log {
     fn next_batch_len(&self) -> usize {
         let bytes_max = BATCH_BYTES_MAX.min(self.segment_length() / 4);
         if self.staged_bytes <= bytes_max {
-            return self.staged.len();
+            return self.staged_records.len();
         }
         let mut bytes = 0;
-        let fitting = self.staged.iter().take_while(|record| {
+        let fitting = self.staged_records.iter().take_while(|record| {
             bytes += record.length();
             bytes <= bytes_max
         });
@@ -430,20 +429,20 @@ impl Log {
     }
 
     fn begin_segment(&mut self, length: usize, writes: &mut Vec<Write>) -> bool {
-        let Some(segment) = self.pool.take() else { return false };
+        let Some(segment) = self.pool.take_spare() else { return false };
         assert_ne!(Some(segment), self.head.map(|head| head.segment), "overwrites the log's end");
         let header = SegmentHeader {
             identity: self.config.identity,
             sequence: self.next_sequence,
-            salt: self.config.salt(self.next_sequence, self.run_number),
+            salt: self.config.salt(self.next_sequence, self.process_run),
             first_batch: self.window.last_issued().next(),
-            run_number: self.run_number,
+            process_run: self.process_run,
             durable_upto: self.window.durable_upto(),
         };
         self.next_sequence += 1;
         let mut records = std::mem::take(&mut self.preamble_buffer);
-        self.ledger.build_preamble(&mut records);
-        self.ledger.begin_segment(segment, header.first_batch, header.salt);
+        self.index.build_preamble(&mut records);
+        self.index.begin_segment(segment, header.first_batch, header.salt);
         self.head = Some(WriteHead { segment, salt: header.salt, offset: 0 });
 
         let mut bytes = Vec::with_capacity(BLOCK + batch::encoded_len(&records));
@@ -465,9 +464,9 @@ impl Log {
     fn index_batch(&mut self, records: &[GroupRecord], bytes: usize) {
         let number = self.window.last_issued().next();
         let offset = self.head.expect("room was made").offset;
-        self.ledger.record_extent(number, Extent { offset, bytes });
+        self.index.record_extent(number, Extent { offset, bytes });
         for record in records {
-            self.ledger
+            self.index
                 .apply(number, record)
                 .unwrap_or_else(|gap| panic!("staged out of order: {gap}"));
         }
@@ -483,17 +482,17 @@ impl Log {
         let early = is_planted(PlantedBug::DurableUptoOfIssued);
         let durable_upto =
             if early { self.window.last_issued() } else { self.window.durable_upto() };
-        let number = self.window.issue();
-        let start = self.ledger.log_start();
+        let number = self.window.issue_batch();
+        let start = self.index.log_start();
         assert!(durable_upto < number && start <= number, "{start} {durable_upto} {number}");
         let head = self.head.as_mut().expect("room was made");
-        let (run_id, prev_crc) = (self.run_number, self.last_crc);
+        let (process_run, prev_crc) = (self.process_run, self.last_crc);
         let header = BatchHeader {
             salt: head.salt,
             number,
             durable_upto,
             log_start: start,
-            run_id,
+            process_run,
             prev_crc,
         };
         self.last_crc = batch::encode(&mut bytes, &header, records);
@@ -521,7 +520,7 @@ impl Log {
     /// Releases unneeded segments, and recycles those whose release is durable.
     fn release_segments(&mut self) {
         let (issued, durable) = (self.window.last_issued(), self.window.durable_upto());
-        while let Some(segment) = self.ledger.pop_free_segment(issued, durable) {
+        while let Some(segment) = self.index.pop_free_segment(issued, durable) {
             self.pool.release(segment, issued.next());
         }
         self.pool.recycle(durable);
@@ -544,5 +543,5 @@ impl Log {
 /// The bytes reserved at the end of each segment for the empty batch that `Log::persist_release` writes.
 const RESERVED_TAIL_BYTES: usize = BLOCK;
 
-/// Twice the blocks needed for a header, a preamble, one batch and the reserved block.
+/// The minimum segment size in blocks: twice that of a header, the first two batches and the reserved last block.
 const SEGMENT_BLOCKS_MIN: u64 = 8;

@@ -6,7 +6,7 @@
 use sunstar_base::ClusterId;
 use sunstar_base::checksum::crc32c;
 
-use super::field::{put, u32_at, u64_at};
+use super::field::{put_at, u32_at, u64_at};
 
 /// A shard map as stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,13 +54,13 @@ impl MapFile {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; HEADER_BYTES];
         bytes.extend_from_slice(&self.map);
-        put(&mut bytes, AT_MAGIC, MAGIC);
-        put(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
-        put(&mut bytes, AT_CLUSTER, &self.cluster.0.to_le_bytes());
-        put(&mut bytes, AT_EPOCH, &self.epoch.to_le_bytes());
-        put(&mut bytes, AT_LENGTH, &(self.map.len() as u64).to_le_bytes());
+        put_at(&mut bytes, AT_MAGIC, MAGIC);
+        put_at(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
+        put_at(&mut bytes, AT_CLUSTER, &self.cluster.0.to_le_bytes());
+        put_at(&mut bytes, AT_EPOCH, &self.epoch.to_le_bytes());
+        put_at(&mut bytes, AT_LENGTH, &(self.map.len() as u64).to_le_bytes());
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
-        put(&mut bytes, AT_CRC, &crc.to_le_bytes());
+        put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
         debug_assert_eq!(Self::decode(&bytes).as_ref(), Ok(self), "does not read back");
         bytes
     }
@@ -103,7 +103,7 @@ const VERSION: u32 = 1;
 
 const AT_MAGIC: usize = 0;
 const AT_CRC: usize = 8;
-/// The checksum covers everything after itself.
+/// The offset of the first checksummed byte, just after the checksum field.
 const CRC_INPUT_START: usize = 12;
 const AT_VERSION: usize = 12;
 const AT_CLUSTER: usize = 16;

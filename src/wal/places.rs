@@ -24,7 +24,7 @@ pub(super) struct EntryLocations {
 /// Consecutive entries in one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EntryRun {
-    pub(super) first: Index,
+    pub(super) first_index: Index,
     /// The number of entries; at least one.
     count: u32,
     pub(super) batch: BatchNumber,
@@ -32,17 +32,17 @@ pub(super) struct EntryRun {
 
 impl EntryRun {
     pub(super) fn last(&self) -> Index {
-        Index(self.first.0 + u64::from(self.count) - 1)
+        Index(self.first_index.0 + u64::from(self.count) - 1)
     }
 
-    fn new(first: Index, last: Index, batch: BatchNumber) -> Self {
-        let count = u32::try_from(last.0 + 1 - first.0).expect("a batch holds fewer entries");
-        Self { first, count, batch }
+    fn new(first_index: Index, last: Index, batch: BatchNumber) -> Self {
+        let count = u32::try_from(last.0 + 1 - first_index.0).expect("a batch holds fewer entries");
+        Self { first_index, count, batch }
     }
 
     /// Returns the part of this run within `first..=last`, if any.
     fn intersect(&self, first: Index, last: Index) -> Option<Self> {
-        let (first, last) = (self.first.max(first), self.last().min(last));
+        let (first, last) = (self.first_index.max(first), self.last().min(last));
         (first <= last).then(|| Self::new(first, last, self.batch))
     }
 
@@ -55,24 +55,23 @@ impl EntryRun {
 impl EntryLocations {
     /// Records that the entry at `index` is in `batch`, replacing all entries from `index` on.
     pub(super) fn append(&mut self, index: Index, batch: BatchNumber) {
-        while self.runs.pop_back_if(|run| run.first >= index).is_some() {}
+        while self.runs.pop_back_if(|run| run.first_index >= index).is_some() {}
         if let Some(last) = self.runs.back_mut() {
             if last.last() >= index {
-                *last = EntryRun::new(last.first, index.previous(), last.batch);
+                *last = EntryRun::new(last.first_index, index.previous(), last.batch);
             }
             if last.is_extended_by(index, batch) {
                 last.count += 1;
                 return;
             }
         }
-        self.runs.push_back(EntryRun { first: index, count: 1, batch });
+        self.runs.push_back(EntryRun { first_index: index, count: 1, batch });
     }
 
-    /// Drops the entries after `index`.
     pub(super) fn truncate_after(&mut self, index: Index) {
-        while self.runs.pop_back_if(|run| run.first > index).is_some() {}
+        while self.runs.pop_back_if(|run| run.first_index > index).is_some() {}
         if let Some(last) = self.runs.back_mut().filter(|last| last.last() > index) {
-            *last = EntryRun::new(last.first, index, last.batch);
+            *last = EntryRun::new(last.first_index, index, last.batch);
         }
     }
 
@@ -80,11 +79,11 @@ impl EntryLocations {
     pub(super) fn relocate(&mut self, index: Index, batch: BatchNumber) -> Option<BatchNumber> {
         self.has_rewrites = true;
         let mut at = self.runs.partition_point(|run| run.last() < index);
-        let before = self.runs.get(at).copied().filter(|run| run.first <= index);
+        let before = self.runs.get(at).copied().filter(|run| run.first_index <= index);
         if let Some(run) = before {
             self.runs.remove(at);
             let rest = run.intersect(index.next(), run.last());
-            let front = run.intersect(run.first, index.previous());
+            let front = run.intersect(run.first_index, index.previous());
             for part in rest.into_iter().chain(front) {
                 self.runs.insert(at, part);
             }
@@ -92,7 +91,7 @@ impl EntryLocations {
         }
         match at.checked_sub(1).and_then(|previous| self.runs.get_mut(previous)) {
             Some(previous) if previous.is_extended_by(index, batch) => previous.count += 1,
-            _ => self.runs.insert(at, EntryRun { first: index, count: 1, batch }),
+            _ => self.runs.insert(at, EntryRun { first_index: index, count: 1, batch }),
         }
         before.map(|run| run.batch)
     }
@@ -106,9 +105,8 @@ impl EntryLocations {
         }
     }
 
-    /// Returns the index of the first stored entry.
-    pub(super) fn first(&self) -> Option<Index> {
-        self.runs.front().map(|run| run.first)
+    pub(super) fn first_index(&self) -> Option<Index> {
+        self.runs.front().map(|run| run.first_index)
     }
 
     /// Returns the last entry after `index` that is stored in one of `batches`.
@@ -139,11 +137,11 @@ mod tests {
     const INDEX_MAX: Index = Index(u64::MAX);
 
     /// Returns the first index, last index and batch of each run of entries.
-    fn runs(places: &EntryLocations) -> Vec<(u64, u64, u64)> {
-        places.runs.iter().map(|run| (run.first.0, run.last().0, run.batch.0)).collect()
+    fn run_tuples(places: &EntryLocations) -> Vec<(u64, u64, u64)> {
+        places.runs.iter().map(|run| (run.first_index.0, run.last().0, run.batch.0)).collect()
     }
 
-    fn locations(entries: &[(u64, u64)]) -> EntryLocations {
+    fn locations_from(entries: &[(u64, u64)]) -> EntryLocations {
         let mut places = EntryLocations::default();
         for &(index, batch) in entries {
             places.append(Index(index), BatchNumber(batch));
@@ -153,26 +151,26 @@ mod tests {
 
     #[test]
     fn consecutive_entries_of_a_batch_are_one_run() {
-        let places = locations(&[(1, 7), (2, 7), (3, 8), (4, 8)]);
-        assert_eq!(runs(&places), [(1, 2, 7), (3, 4, 8)]);
+        let places = locations_from(&[(1, 7), (2, 7), (3, 8), (4, 8)]);
+        assert_eq!(run_tuples(&places), [(1, 2, 7), (3, 4, 8)]);
     }
 
     #[test]
     fn an_entry_replaces_what_follows() {
-        let mut places = locations(&[(1, 7), (2, 7), (3, 7), (4, 8)]);
+        let mut places = locations_from(&[(1, 7), (2, 7), (3, 7), (4, 8)]);
         places.append(Index(2), BatchNumber(9));
-        assert_eq!(runs(&places), [(1, 1, 7), (2, 2, 9)]);
+        assert_eq!(run_tuples(&places), [(1, 1, 7), (2, 2, 9)]);
     }
 
     #[test]
     fn a_rewritten_entry_leaves_its_neighbours_where_they_are() {
-        let mut places = locations(&[(1, 7), (2, 7), (3, 7), (4, 8)]);
+        let mut places = locations_from(&[(1, 7), (2, 7), (3, 7), (4, 8)]);
         assert_eq!(places.relocate(Index(2), BatchNumber(9)), Some(BatchNumber(7)));
-        assert_eq!(runs(&places), [(1, 1, 7), (2, 2, 9), (3, 3, 7), (4, 4, 8)]);
+        assert_eq!(run_tuples(&places), [(1, 1, 7), (2, 2, 9), (3, 3, 7), (4, 4, 8)]);
         assert_eq!(places.relocate(Index(3), BatchNumber(9)), Some(BatchNumber(7)));
-        assert_eq!(runs(&places), [(1, 1, 7), (2, 3, 9), (4, 4, 8)]);
+        assert_eq!(run_tuples(&places), [(1, 1, 7), (2, 3, 9), (4, 4, 8)]);
         places.forget_before(BatchNumber(8));
-        assert_eq!(runs(&places), [(2, 3, 9), (4, 4, 8)]);
+        assert_eq!(run_tuples(&places), [(2, 3, 9), (4, 4, 8)]);
     }
 
     #[test]
@@ -202,7 +200,7 @@ mod tests {
                 }
             }
             let listed = places.runs_from(Index(0)).flat_map(|run| {
-                (run.first.0..=run.last().0).map(move |index| (Index(index), run.batch))
+                (run.first_index.0..=run.last().0).map(move |index| (Index(index), run.batch))
             });
             assert!(listed.eq(map.iter().map(|(&index, &at)| (index, at))), "step {step}");
             let batches = BatchNumber(batch.0.saturating_sub(5))..BatchNumber(batch.0);

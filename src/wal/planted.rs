@@ -8,7 +8,7 @@ sunstar_base::planted_bugs! {
     AcksOutOfOrder,
     /// A batch header reports all earlier batches as durable, even those in flight.
     DurableUptoOfIssued,
-    /// An idle log writes no closing batch, so damage to its last batch looks like a torn write.
+    /// An idle log writes no final empty batch, so damage to its last batch looks like a torn write.
     NoClosingBatch,
     /// All segments have the same salt, so a recycled segment's old batches look like new ones.
     SaltReused,
@@ -22,7 +22,7 @@ sunstar_base::planted_bugs! {
     TrimsTooFar,
     /// A new segment does not repeat the votes of the old ones.
     PreambleWithoutVotes,
-    /// A new segment does not repeat the groups' log resets.
+    /// A new segment's first batch omits each group's latest log reset record.
     PreambleWithoutResets,
     /// A new segment does not repeat the records of possible data loss.
     PreambleWithoutDoubts,

@@ -20,7 +20,6 @@ use std::collections::VecDeque;
 use super::planted::{PlantedBug, is_planted};
 use super::{BatchNumber, SegmentId};
 
-/// The log's write position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WritePosition {
     pub(super) segment_bytes: u64,
@@ -45,10 +44,10 @@ pub(super) struct SegmentPool {
     spares: VecDeque<SegmentId>,
     /// Released segments, each with the first batch that records its release. Recovery would still read the segment
     /// until that batch is durable, so it must not be overwritten yet.
-    released: VecDeque<(SegmentId, BatchNumber)>,
+    released_segments: VecDeque<(SegmentId, BatchNumber)>,
     /// The file being created, and the log's position when it was requested.
     pending_creation: Option<(SegmentId, WritePosition)>,
-    /// The bytes that the log wrote while the last file was created, or half the previous value if that is more.
+    /// The log bytes written while the last segment file was being created, but at least half the previous estimate.
     creation_lag_bytes: u64,
     /// The id of the next file. Only the file being created has an id this high.
     next_id: u32,
@@ -62,18 +61,16 @@ impl SegmentPool {
         Self { spares, next_id, ..Self::default() }
     }
 
-    /// How many segments are ready to be written over.
-    pub(super) fn spares(&self) -> usize {
+    pub(super) fn spare_count(&self) -> usize {
         self.spares.len()
     }
 
     /// Returns the number of spare segments plus released segments that will become spares.
     pub(super) fn unused_count(&self) -> usize {
-        self.spares.len() + self.released.len()
+        self.spares.len() + self.released_segments.len()
     }
 
-    /// Takes a segment to write over, if one is ready.
-    pub(super) fn take(&mut self) -> Option<SegmentId> {
+    pub(super) fn take_spare(&mut self) -> Option<SegmentId> {
         let taken = self.spares.pop_front();
         self.idle_spares = self.idle_spares.min(self.spares.len());
         taken
@@ -99,20 +96,20 @@ impl SegmentPool {
 
     /// Adds a released segment. `told_by` is the first batch that records the release.
     pub(super) fn release(&mut self, segment: SegmentId, told_by: BatchNumber) {
-        self.released.push_back((segment, told_by));
+        self.released_segments.push_back((segment, told_by));
     }
 
     /// Turns the segments whose release is recorded in batches up to `durable` into spares.
     pub(super) fn recycle(&mut self, durable: BatchNumber) {
         let told = |by: BatchNumber| by <= durable || is_planted(PlantedBug::RecycledTooSoon);
-        while let Some((segment, _)) = self.released.pop_front_if(|(_, by)| told(*by)) {
+        while let Some((segment, _)) = self.released_segments.pop_front_if(|(_, by)| told(*by)) {
             self.spares.push_back(segment);
         }
     }
 
     /// Whether a segment's release is not yet recorded in any batch up to `issued`.
     pub(super) fn has_unrecorded_release(&self, issued: BatchNumber) -> bool {
-        self.released.back().is_some_and(|(_, told_by)| *told_by > issued)
+        self.released_segments.back().is_some_and(|(_, told_by)| *told_by > issued)
     }
 
     /// Returns the file to create, if space is running low and no file is being created.
@@ -133,7 +130,6 @@ impl SegmentPool {
         self.spares.is_empty() || (spares < SPARES_MAX && ahead < wanted)
     }
 
-    /// The file being created.
     pub(super) fn requested_segment(&self) -> Option<SegmentId> {
         self.pending_creation.map(|(segment, _)| segment)
     }
@@ -167,77 +163,77 @@ mod tests {
 
     const SEGMENT_BYTES: u64 = 64;
 
-    fn position(segments_started: u64, free_bytes: u64) -> WritePosition {
+    fn write_position(segments_started: u64, free_bytes: u64) -> WritePosition {
         WritePosition { segment_bytes: SEGMENT_BYTES, segments_started, free_bytes }
     }
 
     #[test]
     fn requests_a_file_at_segment_start_and_at_half_full() {
         let mut pool = SegmentPool::new(VecDeque::new(), 5);
-        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES)), Some(SegmentId(5)));
-        assert_eq!(pool.replenish(position(1, 1)), None, "one is on its way");
-        pool.segment_ready(SegmentId(5), position(1, SEGMENT_BYTES));
-        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES / 2)), None);
-        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES / 2 - 1)), Some(SegmentId(6)));
-        pool.segment_ready(SegmentId(6), position(1, SEGMENT_BYTES / 2 - 1));
-        assert_eq!(pool.replenish(position(1, 0)), None, "two are enough");
+        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES)), Some(SegmentId(5)));
+        assert_eq!(pool.replenish(write_position(1, 1)), None, "one is on its way");
+        pool.segment_ready(SegmentId(5), write_position(1, SEGMENT_BYTES));
+        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), None);
+        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2 - 1)), Some(SegmentId(6)));
+        pool.segment_ready(SegmentId(6), write_position(1, SEGMENT_BYTES / 2 - 1));
+        assert_eq!(pool.replenish(write_position(1, 0)), None, "two are enough");
     }
 
     #[test]
     fn slow_file_creation_causes_earlier_requests() {
         let mut pool = SegmentPool::new(VecDeque::new(), 0);
-        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
-        // Half a segment was written during the creation, so the pool now aims for 2.5 segments of space.
-        pool.segment_ready(SegmentId(0), position(1, SEGMENT_BYTES / 2));
-        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES / 2)), Some(SegmentId(1)));
-        pool.segment_ready(SegmentId(1), position(1, SEGMENT_BYTES / 2));
+        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
+        // The log wrote half a segment while the file was being created, so the pool now aims for 2.5 free segments.
+        pool.segment_ready(SegmentId(0), write_position(1, SEGMENT_BYTES / 2));
+        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), Some(SegmentId(1)));
+        pool.segment_ready(SegmentId(1), write_position(1, SEGMENT_BYTES / 2));
         // The second file was created instantly, so the lag estimate is halved.
-        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES / 2)), None);
-        assert_eq!(pool.replenish(position(1, 0)), None);
-        assert_eq!(pool.take(), Some(SegmentId(0)));
-        assert_eq!(pool.replenish(position(2, SEGMENT_BYTES)), None);
-        assert_eq!(pool.replenish(position(2, SEGMENT_BYTES - 1)), Some(SegmentId(2)));
+        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), None);
+        assert_eq!(pool.replenish(write_position(1, 0)), None);
+        assert_eq!(pool.take_spare(), Some(SegmentId(0)));
+        assert_eq!(pool.replenish(write_position(2, SEGMENT_BYTES)), None);
+        assert_eq!(pool.replenish(write_position(2, SEGMENT_BYTES - 1)), Some(SegmentId(2)));
     }
 
     #[test]
     fn the_number_of_spares_is_bounded() {
         let mut pool = SegmentPool::new(VecDeque::new(), 0);
-        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
-        pool.segment_ready(SegmentId(0), position(90, 0));
+        assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
+        pool.segment_ready(SegmentId(0), write_position(90, 0));
         for file in 1..3 {
-            assert_eq!(pool.replenish(position(90, 0)), Some(SegmentId(file)));
-            pool.segment_ready(SegmentId(file), position(90, 0));
+            assert_eq!(pool.replenish(write_position(90, 0)), Some(SegmentId(file)));
+            pool.segment_ready(SegmentId(file), write_position(90, 0));
         }
-        assert_eq!(pool.replenish(position(90, 0)), None);
+        assert_eq!(pool.replenish(write_position(90, 0)), None);
     }
 
     #[test]
     fn released_segments_count_only_if_a_spare_exists() {
         let mut pool = SegmentPool::new([SegmentId(3)].into(), 9);
         pool.release(SegmentId(1), BatchNumber(7));
-        assert_eq!(pool.replenish(position(4, 0)), None);
-        assert_eq!(pool.take(), Some(SegmentId(3)));
-        assert!(pool.spares() == 0);
+        assert_eq!(pool.replenish(write_position(4, 0)), None);
+        assert_eq!(pool.take_spare(), Some(SegmentId(3)));
+        assert!(pool.spare_count() == 0);
         assert_eq!(
-            pool.replenish(position(5, SEGMENT_BYTES)),
+            pool.replenish(write_position(5, SEGMENT_BYTES)),
             Some(SegmentId(9)),
             "until it is known to be free"
         );
         pool.recycle(BatchNumber(7));
-        assert_eq!(pool.take(), Some(SegmentId(1)));
+        assert_eq!(pool.take_spare(), Some(SegmentId(1)));
     }
 
     #[test]
     fn idle_spares_are_discarded_one_at_a_time() {
         let mut pool = SegmentPool::new((0..6).map(SegmentId).collect(), 6);
         assert_eq!(pool.discard_idle_spare(), None, "nothing is known yet");
-        assert_eq!(pool.take(), Some(SegmentId(0)));
+        assert_eq!(pool.take_spare(), Some(SegmentId(0)));
         assert_eq!(pool.discard_idle_spare(), Some(SegmentId(5)), "five were not touched");
         pool.release(SegmentId(0), BatchNumber(1));
         pool.recycle(BatchNumber(1));
         assert_eq!(pool.discard_idle_spare(), Some(SegmentId(0)), "the one given up last");
-        assert_eq!(pool.take(), Some(SegmentId(1)));
-        assert_eq!((pool.discard_idle_spare(), pool.spares()), (None, 3), "three were not");
+        assert_eq!(pool.take_spare(), Some(SegmentId(1)));
+        assert_eq!((pool.discard_idle_spare(), pool.spare_count()), (None, 3), "three were not");
     }
 
     #[test]
@@ -246,15 +242,15 @@ mod tests {
         assert_eq!(pool.discard_spare(1), Some(SegmentId(2)));
         assert_eq!(pool.discard_spare(1), Some(SegmentId(1)));
         assert_eq!(pool.discard_spare(1), None, "or the log could not go on");
-        assert_eq!(pool.take(), Some(SegmentId(0)));
+        assert_eq!(pool.take_spare(), Some(SegmentId(0)));
     }
 
     #[test]
     fn a_file_that_could_not_be_made_is_asked_for_again() {
         let mut pool = SegmentPool::new(VecDeque::new(), 0);
-        assert_eq!(pool.replenish(position(0, 0)), Some(SegmentId(0)));
+        assert_eq!(pool.replenish(write_position(0, 0)), Some(SegmentId(0)));
         pool.segment_failed(SegmentId(0));
         assert_eq!(pool.requested_segment(), None);
-        assert_eq!(pool.replenish(position(0, 0)), Some(SegmentId(0)));
+        assert_eq!(pool.replenish(write_position(0, 0)), Some(SegmentId(0)));
     }
 }

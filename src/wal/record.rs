@@ -3,7 +3,7 @@
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::damage::LossId;
-use super::field::{put, u32_at, u64_at};
+use super::field::{put_at, u32_at, u64_at};
 use super::planted::{PlantedBug, is_planted};
 
 /// One entry of a group's Raft log.
@@ -23,7 +23,7 @@ pub struct EntryRecord {
 
 impl EntryRecord {
     /// Whether the entry's kind is unknown to programs of the first cluster version, which must not read past it.
-    fn has_extended_kind(&self) -> bool {
+    fn has_post_v1_kind(&self) -> bool {
         self.kind > LEGACY_ENTRY_KIND_MAX
     }
 }
@@ -63,28 +63,25 @@ impl LossRecord {
     /// The disk was blank, so any earlier state of the replica is lost.
     pub const LOST_ALL: u8 = 3;
 
-    /// Returns the data-loss record for a group that left this node: `before` if set, otherwise lost entries.
+    /// Returns the data-loss record for a group that left this node: `before` if set, otherwise one for lost entries.
     pub fn for_retired_group(before: Option<Self>) -> Option<Self> {
         let entries = Self { kind: Self::ENTRIES, resume_after: Index(u64::MAX) };
         before.or(Some(entries).filter(|_| !is_planted(PlantedBug::LeavesWithoutDoubt)))
     }
 }
 
-/// One record of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GroupRecord {
     pub(super) group: GroupId,
     pub(super) record: Record,
 }
 
-/// The contents of a log record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Record {
     /// A Raft entry. If its index is already in the log, it replaces that entry and all later ones.
     Entry(EntryRecord),
     /// An existing entry, rewritten so that its old segment can be released. Does not change the log's contents.
     EntryCopy(EntryRecord),
-    /// The group's new term and vote.
     HardState(HardStateRecord),
     /// Drops all of the group's entries. Its log restarts after the given snapshot position.
     Reset(SnapshotMark),
@@ -93,24 +90,21 @@ pub(super) enum Record {
     /// The group has left this node: its entries are dropped and its hard state stays. The next reset readmits the
     /// group, still marked as having lost acknowledged entries.
     Retired,
-    /// The replica may have lost data. Names one loss known at the time of writing, to distinguish later damage.
+    /// The replica may have lost data. The ID identifies damage known when this was written, as opposed to later damage.
     DataLoss(LossRecord, LossId),
     /// The replica has recovered from possible data loss.
     LossRepaired,
 }
 
 impl GroupRecord {
-    /// Bytes that the record takes in a batch.
     pub(super) fn length(&self) -> usize {
         DESCRIPTOR_BYTES + self.payload().len()
     }
 
-    /// Whether the record is a rewritten entry.
     pub(super) fn is_copy(&self) -> bool {
         matches!(self.record, Record::EntryCopy(_))
     }
 
-    /// The record's bytes in the payload section.
     pub(super) fn payload(&self) -> &[u8] {
         match &self.record {
             Record::Entry(entry) | Record::EntryCopy(entry) => &entry.payload,
@@ -118,17 +112,16 @@ impl GroupRecord {
         }
     }
 
-    /// Encodes the record's row in the descriptor table.
-    pub(super) fn descriptor(&self) -> [u8; DESCRIPTOR_BYTES] {
+    pub(super) fn encode_descriptor(&self) -> [u8; DESCRIPTOR_BYTES] {
         let (kind, term, index) = match &self.record {
-            Record::Entry(entry) if entry.has_extended_kind() => {
-                (KIND_EXTENDED_ENTRY, entry.term, entry.index.0)
+            Record::Entry(entry) if entry.has_post_v1_kind() => {
+                (KIND_POST_V1_ENTRY, entry.term, entry.index.0)
             }
-            Record::EntryCopy(entry) if entry.has_extended_kind() => {
-                (KIND_EXTENDED_COPY, entry.term, entry.index.0)
+            Record::EntryCopy(entry) if entry.has_post_v1_kind() => {
+                (KIND_POST_V1_ENTRY_COPY, entry.term, entry.index.0)
             }
             Record::Entry(entry) => (KIND_ENTRY, entry.term, entry.index.0),
-            Record::EntryCopy(entry) => (KIND_COPY, entry.term, entry.index.0),
+            Record::EntryCopy(entry) => (KIND_ENTRY_COPY, entry.term, entry.index.0),
             Record::HardState(state) => {
                 (KIND_HARD_STATE, state.term, state.vote.map_or(0, |vote| vote.0))
             }
@@ -139,19 +132,19 @@ impl GroupRecord {
             Record::LossRepaired => (KIND_LOSS_REPAIRED, Term(0), 0),
         };
         let mut bytes = [0; DESCRIPTOR_BYTES];
-        put(&mut bytes, AT_GROUP, &self.group.0.to_le_bytes());
+        put_at(&mut bytes, AT_GROUP, &self.group.0.to_le_bytes());
         bytes[AT_KIND] = kind;
-        put(&mut bytes, AT_TERM, &term.0.to_le_bytes());
-        put(&mut bytes, AT_INDEX, &index.to_le_bytes());
+        put_at(&mut bytes, AT_TERM, &term.0.to_le_bytes());
+        put_at(&mut bytes, AT_INDEX, &index.to_le_bytes());
         if let Record::DataLoss(doubt, loss) = &self.record {
             bytes[AT_ENTRY_KIND] = doubt.kind;
-            put(&mut bytes, AT_TIMESTAMP, &loss.0.to_le_bytes());
+            put_at(&mut bytes, AT_TIMESTAMP, &loss.0.to_le_bytes());
         }
         if let Record::Entry(entry) | Record::EntryCopy(entry) = &self.record {
             let length = u32::try_from(entry.payload.len()).expect("an entry fits a segment");
             bytes[AT_ENTRY_KIND] = entry.kind;
-            put(&mut bytes, AT_TIMESTAMP, &entry.timestamp.0.to_le_bytes());
-            put(&mut bytes, AT_LENGTH, &length.to_le_bytes());
+            put_at(&mut bytes, AT_TIMESTAMP, &entry.timestamp.0.to_le_bytes());
+            put_at(&mut bytes, AT_LENGTH, &length.to_le_bytes());
         }
         // A wrong length would shift the payloads of all later records, under a valid checksum.
         assert_eq!(Descriptor(&bytes).payload_length(), self.payload().len(), "kind {kind}");
@@ -170,21 +163,18 @@ impl Descriptor<'_> {
 
     /// Returns the log index, if the record is an entry or a copy of one.
     pub(super) fn entry_index(self) -> Option<Index> {
-        let entries = [KIND_ENTRY, KIND_COPY, KIND_EXTENDED_ENTRY, KIND_EXTENDED_COPY];
+        let entries = [KIND_ENTRY, KIND_ENTRY_COPY, KIND_POST_V1_ENTRY, KIND_POST_V1_ENTRY_COPY];
         entries.contains(&self.0[AT_KIND]).then(|| self.index())
     }
 
-    /// Whether the record is a rewritten entry.
     pub(super) fn is_copy(self) -> bool {
-        matches!(self.0[AT_KIND], KIND_COPY | KIND_EXTENDED_COPY)
+        matches!(self.0[AT_KIND], KIND_ENTRY_COPY | KIND_POST_V1_ENTRY_COPY)
     }
 
-    /// Whether the record marks possible data loss.
     pub(super) fn is_data_loss(self) -> bool {
         self.0[AT_KIND] == KIND_DATA_LOSS
     }
 
-    /// Returns the size of the record's payload, in bytes.
     pub(super) fn payload_length(self) -> usize {
         u32_at(self.0, AT_LENGTH) as usize
     }
@@ -192,8 +182,8 @@ impl Descriptor<'_> {
     /// Decodes the record. Returns `None` if its kind is unknown.
     pub(super) fn record(self, payload: &[u8]) -> Option<GroupRecord> {
         let record = match self.0[AT_KIND] {
-            KIND_ENTRY | KIND_EXTENDED_ENTRY => Record::Entry(self.entry(payload)),
-            KIND_COPY | KIND_EXTENDED_COPY => Record::EntryCopy(self.entry(payload)),
+            KIND_ENTRY | KIND_POST_V1_ENTRY => Record::Entry(self.entry(payload)),
+            KIND_ENTRY_COPY | KIND_POST_V1_ENTRY_COPY => Record::EntryCopy(self.entry(payload)),
             KIND_HARD_STATE => Record::HardState(HardStateRecord {
                 term: self.term(),
                 vote: (self.index().0 != 0).then(|| NodeId(self.index().0)),
@@ -221,11 +211,10 @@ impl Descriptor<'_> {
         }
     }
 
-    /// Returns a human-readable name for the record's kind.
     pub(super) fn kind_name(self) -> &'static str {
         match self.0[AT_KIND] {
-            KIND_ENTRY | KIND_EXTENDED_ENTRY => "entry",
-            KIND_COPY | KIND_EXTENDED_COPY => "copy",
+            KIND_ENTRY | KIND_POST_V1_ENTRY => "entry",
+            KIND_ENTRY_COPY | KIND_POST_V1_ENTRY_COPY => "copy",
             KIND_HARD_STATE => "hard state",
             KIND_RESET => "reset",
             KIND_REPEATED_RESET => "standing reset",
@@ -241,7 +230,6 @@ impl Descriptor<'_> {
         self.0[AT_ENTRY_KIND]
     }
 
-    /// An entry's time stamp.
     pub(super) fn timestamp(self) -> WallTime {
         WallTime(u64_at(self.0, AT_TIMESTAMP))
     }
@@ -260,7 +248,6 @@ impl Descriptor<'_> {
     }
 }
 
-/// The size of one row of the descriptor table.
 pub(super) const DESCRIPTOR_BYTES: usize = 40;
 
 const AT_GROUP: usize = 0;
@@ -277,11 +264,11 @@ const KIND_HARD_STATE: u8 = 2;
 const KIND_RESET: u8 = 3;
 const KIND_REPEATED_RESET: u8 = 4;
 const KIND_RETIRED: u8 = 5;
-const KIND_COPY: u8 = 6;
+const KIND_ENTRY_COPY: u8 = 6;
 const KIND_DATA_LOSS: u8 = 7;
 const KIND_LOSS_REPAIRED: u8 = 8;
-const KIND_EXTENDED_ENTRY: u8 = 9;
-const KIND_EXTENDED_COPY: u8 = 10;
+const KIND_POST_V1_ENTRY: u8 = 9;
+const KIND_POST_V1_ENTRY_COPY: u8 = 10;
 
 /// The highest entry kind that programs of the first cluster version know. They would truncate the log at a higher
 /// kind, so such entries use a record kind that those programs reject explicitly.

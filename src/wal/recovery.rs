@@ -11,7 +11,7 @@ use super::ledger::SegmentIndex;
 use super::log::WriteHead;
 use super::planted::{PlantedBug, is_planted};
 use super::segment::SegmentHeader;
-use super::strand::{BatchChain, Bounds};
+use super::strand::{BatchChain, SalvageBounds};
 use super::{
     BLOCK, BatchNumber, EndMark, EntryRecord, HardStateRecord, LogConfig, LogError, LossRecord,
     PayloadBudget, SegmentId, SnapshotMark,
@@ -34,26 +34,24 @@ pub struct Recovery {
     /// The header of each file that has one.
     headers: VecMap<SegmentId, SegmentHeader>,
     /// The segments passed to `feed_segment`, in log order.
-    replayed: Vec<SegmentId>,
+    replayed_segments: Vec<SegmentId>,
     /// The chains of checksum-linked batches found so far.
     chains: Vec<BatchChain>,
-    /// The highest watermarks in any batch found so far. Even a stale batch's values remain valid lower bounds.
-    watermarks: Watermarks,
-    /// For each segment, the bytes of batches found after the end of its batch chain.
+    /// The highest values in any batch header found so far. Even a stale batch's values are valid lower bounds.
+    watermarks: BatchWatermarks,
+    /// For each segment, the total size of the batches found after its checksum-linked sequence of batches ends.
     orphan_bytes: VecMap<SegmentId, u64>,
-    /// In the salvage pass, the watermarks that the first pass found. The salvage pass builds a single chain.
-    salvage_watermarks: Option<Watermarks>,
+    /// The first pass's highest header values. Set only in the second (salvage) pass, which builds one batch chain.
+    salvage_watermarks: Option<BatchWatermarks>,
 }
 
 /// The highest values found in the log's batch headers.
 #[derive(Clone, Copy, Debug, Default)]
-struct Watermarks {
-    /// The highest batch known to have been durable.
+struct BatchWatermarks {
     durable_upto: BatchNumber,
     /// The first batch of the oldest segment still needed.
     log_start: BatchNumber,
-    /// The number of the latest process run.
-    run_number: u32,
+    process_run: u32,
 }
 
 /// The result of recovering a core's log.
@@ -97,27 +95,25 @@ pub struct RecoveredGroup {
 /// The state from which a recovered log resumes. The default is a log without segments.
 #[derive(Debug, Default)]
 pub struct LogState {
-    pub(super) ledger: SegmentIndex,
-    pub(super) head: Option<WriteHead>,
+    pub(super) segment_index: SegmentIndex,
+    pub(super) write_head: Option<WriteHead>,
     pub(super) last_batch: BatchNumber,
-    /// The header checksum of the last batch.
     pub(super) last_crc: u32,
     /// The highest batch recorded on disk as durable. Damage up to this batch is detectable.
     pub(super) logged_durable_upto: BatchNumber,
     /// The last batch with records.
     pub(super) last_data_batch: BatchNumber,
     /// The highest process run number found on disk.
-    pub(super) run_number: u32,
+    pub(super) process_run: u32,
     /// One more than the highest segment sequence number found.
     pub(super) next_sequence: u64,
     /// One more than the highest segment id found.
     pub(super) next_id: u32,
     /// The fingerprints of the damage found.
     pub(super) known_losses: Vec<LossId>,
-    /// Segments that can be written over.
-    pub(super) spares: VecDeque<SegmentId>,
-    /// Segments whose release may be recorded only in a batch outside the log. They can be overwritten once a new batch
-    /// records the release.
+    pub(super) spare_segments: VecDeque<SegmentId>,
+    /// Released segments whose release may be recorded only in a batch that recovery discarded. They can be overwritten
+    /// once a new batch records the release.
     pub(super) released_segments: Vec<SegmentId>,
 }
 
@@ -127,9 +123,9 @@ impl LogState {
     /// # Panics
     /// If the log already has a segment.
     pub fn add_first_segment(&mut self, segment: SegmentId) {
-        assert!(self.next_id == 0 && self.spares.is_empty(), "{segment} beside {self:?}");
+        assert!(self.next_id == 0 && self.spare_segments.is_empty(), "{segment} beside {self:?}");
         self.next_id = segment.0 + 1;
-        self.spares.push_back(segment);
+        self.spare_segments.push_back(segment);
     }
 }
 
@@ -167,9 +163,9 @@ impl Recovery {
             payload_budget: PayloadBudget::default(),
             blank_segments: Vec::new(),
             headers: VecMap::new(),
-            replayed: Vec::new(),
+            replayed_segments: Vec::new(),
             chains: Vec::new(),
-            watermarks: Watermarks::default(),
+            watermarks: BatchWatermarks::default(),
             orphan_bytes: VecMap::new(),
             salvage_watermarks: None,
         }
@@ -196,7 +192,7 @@ impl Recovery {
     pub fn salvage_pass(&self) -> Option<Self> {
         let first = self.first_segment().filter(|_| self.salvage_watermarks.is_none())?;
         let strand = self.chains.iter().find(|strand| strand.contains(first))?;
-        let damaged = strand.fault.is_none()
+        let damaged = strand.replay_error.is_none()
             && strand.last_batch < self.watermarks.durable_upto
             && !is_planted(PlantedBug::DamageCutOff);
         damaged.then(|| Self {
@@ -212,7 +208,7 @@ impl Recovery {
     fn first_segment(&self) -> Option<SegmentId> {
         let begins =
             |segment: &&SegmentId| self.headers[*segment].first_batch == self.watermarks.log_start;
-        self.replayed.iter().rfind(begins).copied()
+        self.replayed_segments.iter().rfind(begins).copied()
     }
 
     /// Parses the first block of a segment file. Returns the segment's sequence number, or `None` if it is blank.
@@ -235,7 +231,7 @@ impl Recovery {
         if let Some(other) = self.headers.iter().find_map(same) {
             return Err(LogError::DuplicateSegment { segment, other });
         }
-        self.watermarks.run_number = self.watermarks.run_number.max(header.run_number);
+        self.watermarks.process_run = self.watermarks.process_run.max(header.process_run);
         self.watermarks.durable_upto = self.watermarks.durable_upto.max(header.durable_upto);
         self.headers.insert(segment, header);
         Ok(Some(header.sequence))
@@ -261,11 +257,11 @@ impl Recovery {
             self.scan_orphans(segment, None, bytes, 0);
             return Ok(());
         };
-        let previous = self.replayed.last().map(|fed| self.headers[fed].sequence);
+        let previous = self.replayed_segments.last().map(|fed| self.headers[fed].sequence);
         assert!(previous < Some(header.sequence), "{segment} fed out of order");
-        self.replayed.push(segment);
+        self.replayed_segments.push(segment);
         if let Some(told) = self.salvage_watermarks {
-            self.salvage(segment, &header, bytes, told);
+            self.salvage_segment(segment, &header, bytes, told);
             return Ok(());
         }
         let end = self.replay(segment, &header, bytes);
@@ -273,13 +269,12 @@ impl Recovery {
         Ok(())
     }
 
-    /// Reads a segment of a damaged log.
-    fn salvage(
+    fn salvage_segment(
         &mut self,
         segment: SegmentId,
         header: &SegmentHeader,
         bytes: &[u8],
-        told: Watermarks,
+        told: BatchWatermarks,
     ) {
         let newest = |first: BatchNumber| {
             let begins = self.headers.values().filter(|header| header.first_batch == first);
@@ -294,7 +289,8 @@ impl Recovery {
             self.chains.push(BatchChain::new(self.payload_budget));
         }
         let strand = &mut self.chains[0];
-        let before = strand.ledger.segments.back().map(|last| self.headers[&last.id].sequence);
+        let before =
+            strand.segment_index.segments.back().map(|last| self.headers[&last.id].sequence);
         let has_order = |order| self.headers.values().any(|header| header.sequence == order);
         let gone = before.is_some_and(|before| !(before..header.sequence).all(has_order));
         let behind = header.first_batch > strand.last_batch.next()
@@ -303,21 +299,22 @@ impl Recovery {
         let preamble = Batch::parse(&bytes[BLOCK..], header.salt);
         let follows_another = preamble.is_some_and(|it| it.header.prev_crc != strand.last_crc);
         if gone && behind && follows_another {
-            strand.fault = Some(LogError::MissingSegment { start: strand.last_batch.next() });
+            strand.replay_error =
+                Some(LogError::MissingSegment { start: strand.last_batch.next() });
             return;
         }
         let later = self.headers.values().filter(|later| later.sequence > header.sequence);
-        let later = later.map(|later| (later.first_batch, later.run_number)).collect();
+        let later = later.map(|later| (later.first_batch, later.process_run)).collect();
         strand.check_next(segment, header.salt, bytes, BLOCK);
-        strand.salvage(
+        strand.salvage_segment(
             segment,
             header,
             bytes,
-            &Bounds { durable_upto: told.durable_upto, later_segments: later },
+            &SalvageBounds { durable_upto: told.durable_upto, later_segments: later },
         );
     }
 
-    /// Replays the batches at the start of a segment, extending a known chain or starting one. Returns their end offset.
+    /// Replays a segment's leading batches into a known or new checksum chain. Returns the offset at which they end.
     fn replay(&mut self, segment: SegmentId, header: &SegmentHeader, bytes: &[u8]) -> usize {
         let first = Batch::parse(&bytes[BLOCK..], header.salt);
         let first = first.filter(|first| first.header.number == header.first_batch);
@@ -334,11 +331,11 @@ impl Recovery {
         };
         let told = &mut self.watermarks;
         strand.replay_segment(segment, header, bytes, |batch| told.observe_batch(batch));
-        let end = strand.head.expect("a strand that followed a segment ends in it").offset;
+        let end = strand.write_head.expect("a strand that followed a segment ends in it").offset;
         usize::try_from(end).expect("an offset within bytes")
     }
 
-    /// Scans `bytes` from `offset` on for batches outside any known chain, whose headers still raise the watermarks.
+    /// Scans `bytes` from `offset` for batches outside every checksum chain, and updates `watermarks` from their headers.
     fn scan_orphans(
         &mut self,
         segment: SegmentId,
@@ -352,7 +349,7 @@ impl Recovery {
                 continue;
             };
             self.watermarks.observe_batch(&batch);
-            // Another batch may lie within one that was half written over.
+            // Skip only one block of a partly overwritten batch, because another batch may start inside it.
             let whole = batch.payload_is_intact();
             let extent = if whole { batch.disk_bytes() } else { BLOCK };
             *self.orphan_bytes.entry(segment).or_default() += extent as u64;
@@ -389,10 +386,11 @@ impl Recovery {
         let (damage, has_unknown_loss) =
             (std::mem::take(&mut strand.damage), strand.has_unknown_loss);
         let groups = strand.take_groups();
-        flag_lost_votes(&mut strand.ledger, &groups);
-        let (batch_count, bytes) = (strand.batches, strand.bytes);
+        flag_lost_votes(&mut strand.segment_index, &groups);
+        let (batch_count, bytes) = (strand.batch_count, strand.replayed_bytes);
         let known_losses = damage.iter().map(Damage::loss_id).collect();
-        let torn_bytes = strand.head.and_then(|head| self.orphan_bytes.get(&head.segment).copied());
+        let torn_bytes =
+            strand.write_head.and_then(|head| self.orphan_bytes.get(&head.segment).copied());
         let torn_bytes = torn_bytes.unwrap_or(0);
         let state = LogState { known_losses, ..self.into_state(strand) };
         Ok(Recovered { groups, state, batch_count, bytes, torn_bytes, damage, has_unknown_loss })
@@ -401,16 +399,16 @@ impl Recovery {
     /// Records damage at the end of the log. Writing resumes in another segment, so that the damage stays visible until
     /// the affected groups' data loss has been logged.
     fn record_tail_damage(&self, strand: &mut BatchChain) {
-        let head = strand.head.filter(|_| !is_planted(PlantedBug::DamageCutOff));
+        let head = strand.write_head.filter(|_| !is_planted(PlantedBug::DamageCutOff));
         let Some(WriteHead { segment, offset, .. }) = head else { return };
         let upto = self.watermarks.durable_upto;
         if strand.last_batch < upto {
             strand.mark_batches_lost(segment, offset, upto.0);
             strand.last_batch = upto;
-            strand.head = None;
+            strand.write_head = None;
         } else if let Some((segment, offset)) = strand.damaged_successor {
             strand.mark_batches_lost(segment, offset, strand.last_batch.next().0);
-            strand.head = None;
+            strand.write_head = None;
         }
     }
 
@@ -419,7 +417,7 @@ impl Recovery {
     fn first_batch_is_torn(&self) -> bool {
         let first = BatchNumber(1);
         let is_first = |segment: &&SegmentId| self.headers[*segment].first_batch == first;
-        let segment = self.replayed.iter().rfind(is_first);
+        let segment = self.replayed_segments.iter().rfind(is_first);
         self.watermarks.log_start == first
             && self.watermarks.durable_upto < first
             && !segment
@@ -444,7 +442,7 @@ impl Recovery {
             return Err(LogError::Corrupt { segment, offset, batch: start, entries: Vec::new() });
         };
         let mut strand = self.chains.swap_remove(position);
-        if let Some(fault) = strand.fault {
+        if let Some(fault) = strand.replay_error {
             return Err(fault);
         }
         let short = strand.last_batch < self.watermarks.durable_upto
@@ -452,17 +450,19 @@ impl Recovery {
         if short && self.salvage_watermarks.is_none() {
             return Err(self.corruption_error(strand));
         }
-        strand.released_upto = strand.ledger.drop_segments_before(first);
+        strand.released_upto = strand.segment_index.drop_segments_before(first);
         Ok(strand)
     }
 
     /// Builds the error for the missing batch that should follow `strand`.
     fn corruption_error(&self, strand: BatchChain) -> LogError {
         let batch = strand.last_batch.next();
-        let head = strand.head.expect("a strand lies in a segment");
+        let head = strand.write_head.expect("a strand lies in a segment");
         // If a segment starts with the missing batch, the damage is in that segment.
-        let next =
-            self.replayed.iter().rfind(|segment| self.headers[*segment].first_batch == batch);
+        let next = self
+            .replayed_segments
+            .iter()
+            .rfind(|segment| self.headers[*segment].first_batch == batch);
         let (segment, offset) = match next {
             Some(&segment) => (segment, BLOCK as u64),
             None => (head.segment, head.offset),
@@ -470,9 +470,9 @@ impl Recovery {
         LogError::Corrupt { segment, offset, batch, entries: strand.damaged_entries }
     }
 
-    /// Builds the state from which the log resumes after the batch chain `strand`.
     fn into_state(self, strand: BatchChain) -> LogState {
-        let start = strand.ledger.segments.front().map(|oldest| self.headers[&oldest.id].sequence);
+        let start =
+            strand.segment_index.segments.front().map(|oldest| self.headers[&oldest.id].sequence);
         let all = || self.headers.keys().chain(&self.blank_segments).copied();
         let order = |id: &SegmentId| self.headers.get(id).map(|header| header.sequence);
         let given_up = |id: &SegmentId| order(id).is_some() && order(id) < start;
@@ -488,22 +488,22 @@ impl Recovery {
                 .map(|header| header.sequence + 1)
                 .max()
                 .unwrap_or(0),
-            spares: spares.into(),
+            spare_segments: spares.into(),
             released_segments,
-            run_number: self.watermarks.run_number,
+            process_run: self.watermarks.process_run,
             logged_durable_upto: self.watermarks.durable_upto,
             known_losses: Vec::new(),
             last_batch: strand.last_batch,
             last_crc: strand.last_crc,
             last_data_batch: strand.last_data_batch,
-            head: strand.head,
-            ledger: strand.ledger,
+            write_head: strand.write_head,
+            segment_index: strand.segment_index,
         }
     }
 }
 
-/// Makes the next preamble flag the groups that lost votes. The preamble repeats their last known votes and may be
-/// durable before the caller logs the loss. After a crash in between, those votes would look current.
+/// Flags the groups that lost votes in the next segment's first batch. That batch repeats their last known votes and
+/// may be durable before the caller logs the loss, so after a crash unflagged votes would look current.
 fn flag_lost_votes(ledger: &mut SegmentIndex, groups: &BTreeMap<GroupId, RecoveredGroup>) {
     for (group, found) in groups.iter().filter(|(_, found)| found.votes_lost) {
         if let Some(book) = ledger.groups.get_mut(group) {
@@ -513,10 +513,10 @@ fn flag_lost_votes(ledger: &mut SegmentIndex, groups: &BTreeMap<GroupId, Recover
     }
 }
 
-impl Watermarks {
+impl BatchWatermarks {
     fn observe_batch(&mut self, batch: &Batch<'_>) {
         self.durable_upto = self.durable_upto.max(batch.header.durable_upto);
         self.log_start = self.log_start.max(batch.header.log_start);
-        self.run_number = self.run_number.max(batch.header.run_id);
+        self.process_run = self.process_run.max(batch.header.process_run);
     }
 }

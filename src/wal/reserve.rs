@@ -11,7 +11,6 @@ use sunstar_base::{Micros, Time};
 
 use super::{Log, SegmentId};
 
-/// The delay before a failed segment creation is retried.
 const CREATE_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 /// Decides when a log requests segments, and whether its disk is full. Its methods wrap the `Log` methods of the same
@@ -38,24 +37,24 @@ impl DiskReserve {
     /// Whether the disk lacks space, and less than one segment will be free once the staged records are written. A
     /// caller whose writes can fill most of a segment must not wait for [`Self::is_full`].
     pub fn is_nearly_full(&self, log: &Log) -> bool {
-        self.lacks_space && free_after_staged(log) < log.segment_bytes()
+        self.lacks_space && free_bytes_after_staged(log) < log.segment_bytes()
     }
 
     /// Whether the disk is full and half of the reserve is used. The rest is kept for terms and votes.
     #[inline]
     pub fn is_low(&self, log: &Log) -> bool {
-        self.is_full && free_after_staged(log) < log.segment_bytes() / 2
+        self.is_full && free_bytes_after_staged(log) < log.segment_bytes() / 2
     }
 
-    /// When [`Self::segments_wanted`] is to be called again, after a failure.
+    /// When [`Self::segments_to_create`] is to be called again, after a failure.
     #[inline]
     pub fn retry_at(&self) -> Option<Time> {
         self.retry_at
     }
 
-    /// Appends the segment files to create now.
+    /// Appends to `out` the IDs of the segment files that the caller must create now.
     #[inline]
-    pub fn segments_wanted(&mut self, log: &mut Log, now: Time, out: &mut Vec<SegmentId>) {
+    pub fn segments_to_create(&mut self, log: &mut Log, now: Time, out: &mut Vec<SegmentId>) {
         // Skip the retry delay when the last spare is used up, so that a full disk is detected at once.
         let is_urgent = !self.is_full && !log.has_spare();
         if !is_urgent && self.retry_at.is_some_and(|at| now < at) {
@@ -65,7 +64,7 @@ impl DiskReserve {
         self.is_full &= !log.has_spare();
         self.retry_at = None;
         if !(self.yields_to_snapshot && log.has_spare()) {
-            log.segments_wanted(out);
+            log.segments_to_create(out);
             self.lacks_space &= log.requested_segment().is_some();
         }
     }
@@ -73,7 +72,8 @@ impl DiskReserve {
     /// Notes that a segment file could not be made.
     pub fn segment_failed(&mut self, log: &mut Log, segment: SegmentId, now: Time) {
         log.segment_failed(segment);
-        // The disk counts as full only without any spare, because further spares are merely requested in advance.
+        // The disk counts as full only if no spare segment is left, because extra spares are requested before they are
+        // needed.
         (self.is_full, self.lacks_space) = (!log.has_spare(), true);
         self.retry_at = Some(now + CREATE_RETRY_DELAY);
     }
@@ -90,14 +90,14 @@ impl DiskReserve {
         removals.extend((0..=bytes / log.segment_bytes()).map_while(|_| log.discard_spare()));
     }
 
-    /// Notes that a snapshot is durable, so that the log may have its spares again.
+    /// Records that a snapshot is durable, so that the log may request spare segments again.
     pub fn snapshot_completed(&mut self) {
         self.yields_to_snapshot = false;
     }
 }
 
 /// Returns the bytes that remain free in the existing segment files once the staged records are written.
-fn free_after_staged(log: &Log) -> u64 {
+fn free_bytes_after_staged(log: &Log) -> u64 {
     log.free_bytes().saturating_sub(log.staged_bytes() as u64)
 }
 
@@ -110,7 +110,7 @@ mod tests {
 
     fn wanted_segment(reserve: &mut DiskReserve, log: &mut Log, now: Time) -> Option<SegmentId> {
         let mut wanted = Vec::new();
-        reserve.segments_wanted(log, now, &mut wanted);
+        reserve.segments_to_create(log, now, &mut wanted);
         wanted.pop()
     }
 

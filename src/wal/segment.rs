@@ -5,12 +5,11 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
 
-use super::field::{put, u16_at, u32_at, u64_at};
+use super::field::{put_at, u16_at, u32_at, u64_at};
 use super::{BLOCK, BatchNumber, LogError, LogOwner, SegmentId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
-    /// The owner of the log.
     pub(super) identity: LogOwner,
     /// The segment's sequence number in the log. Never reused.
     pub(super) sequence: u64,
@@ -19,28 +18,27 @@ pub(super) struct SegmentHeader {
     /// The number of the segment's first batch (its preamble).
     pub(super) first_batch: BatchNumber,
     /// The process run (counted over restarts) that started the segment.
-    pub(super) run_number: u32,
+    pub(super) process_run: u32,
     /// All batches up to this number were durable when the segment was started.
     pub(super) durable_upto: BatchNumber,
 }
 
 impl SegmentHeader {
-    /// Appends the header's block to `out`.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let mut bytes = [0; SECTOR_BYTES];
-        put(&mut bytes, AT_MAGIC, MAGIC);
-        put(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
-        put(&mut bytes, AT_CLUSTER, &self.identity.cluster.0.to_le_bytes());
-        put(&mut bytes, AT_NODE, &self.identity.node.0.to_le_bytes());
-        put(&mut bytes, AT_INCARNATION, &self.identity.incarnation.0.to_le_bytes());
-        put(&mut bytes, AT_CORE, &self.identity.core.0.to_le_bytes());
-        put(&mut bytes, AT_RUN_NUMBER, &self.run_number.to_le_bytes());
-        put(&mut bytes, AT_SEQUENCE, &self.sequence.to_le_bytes());
-        put(&mut bytes, AT_SALT, &self.salt.to_le_bytes());
-        put(&mut bytes, AT_FIRST_BATCH, &self.first_batch.0.to_le_bytes());
-        put(&mut bytes, AT_DURABLE_UPTO, &self.durable_upto.0.to_le_bytes());
+        put_at(&mut bytes, AT_MAGIC, MAGIC);
+        put_at(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
+        put_at(&mut bytes, AT_CLUSTER, &self.identity.cluster.0.to_le_bytes());
+        put_at(&mut bytes, AT_NODE, &self.identity.node.0.to_le_bytes());
+        put_at(&mut bytes, AT_INCARNATION, &self.identity.incarnation.0.to_le_bytes());
+        put_at(&mut bytes, AT_CORE, &self.identity.core.0.to_le_bytes());
+        put_at(&mut bytes, AT_PROCESS_RUN, &self.process_run.to_le_bytes());
+        put_at(&mut bytes, AT_SEQUENCE, &self.sequence.to_le_bytes());
+        put_at(&mut bytes, AT_SALT, &self.salt.to_le_bytes());
+        put_at(&mut bytes, AT_FIRST_BATCH, &self.first_batch.0.to_le_bytes());
+        put_at(&mut bytes, AT_DURABLE_UPTO, &self.durable_upto.0.to_le_bytes());
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
-        put(&mut bytes, AT_CRC, &crc.to_le_bytes());
+        put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
         assert_eq!(Self::read(&bytes), *self, "a segment's header does not read back");
         out.extend_from_slice(&bytes);
         out.resize(out.len() + BLOCK - SECTOR_BYTES, 0);
@@ -96,7 +94,7 @@ impl SegmentHeader {
             sequence: u64_at(bytes, AT_SEQUENCE),
             salt: u64_at(bytes, AT_SALT),
             first_batch: BatchNumber(u64_at(bytes, AT_FIRST_BATCH)),
-            run_number: u32_at(bytes, AT_RUN_NUMBER),
+            process_run: u32_at(bytes, AT_PROCESS_RUN),
             durable_upto: BatchNumber(u64_at(bytes, AT_DURABLE_UPTO)),
         }
     }
@@ -122,14 +120,14 @@ impl SegmentHeader {
 ///
 /// Salts differ within a log because no run reuses a sequence number. The seed makes them differ between logs, so that
 /// one log never accepts another's batch.
-pub(super) fn salt(seed: u64, order: u64, run: u32) -> u64 {
-    scramble(scramble(seed ^ scramble(order)) ^ u64::from(run))
+pub(super) fn segment_salt(seed: u64, order: u64, run: u32) -> u64 {
+    mix_bits(mix_bits(seed ^ mix_bits(order)) ^ u64::from(run))
 }
 
 /// Inverts `salt`: returns the segment's sequence number, or `None` for an invalid salt. Without the seed, one guess in
 /// 2^32 yields a valid salt.
 pub(super) fn sequence_from_salt(seed: u64, salt: u64, run: u32) -> Option<u64> {
-    let order = unscramble(unscramble(unscramble(salt) ^ u64::from(run)) ^ seed);
+    let order = unmix_bits(unmix_bits(unmix_bits(salt) ^ u64::from(run)) ^ seed);
     (order < SEQUENCE_MAX).then_some(order)
 }
 
@@ -137,15 +135,15 @@ pub(super) fn sequence_from_salt(seed: u64, salt: u64, run: u32) -> Option<u64> 
 const SEQUENCE_MAX: u64 = 1 << 32;
 
 /// The finisher of splitmix64: a bijection that spreads each bit over the whole word.
-pub(super) fn scramble(value: u64) -> u64 {
+pub(super) fn mix_bits(value: u64) -> u64 {
     let value = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     value ^ (value >> 31)
 }
 
-/// Inverts `scramble` by reversing its steps. The factors are the inverses modulo 2^64.
-fn unscramble(value: u64) -> u64 {
+/// Inverts `mix_bits` by reversing its steps. The factors are the inverses modulo 2^64.
+fn unmix_bits(value: u64) -> u64 {
     let value = (value ^ (value >> 31) ^ (value >> 62)).wrapping_mul(0x3196_42B2_D24D_8EC3);
     let value = (value ^ (value >> 27) ^ (value >> 54)).wrapping_mul(0x96DE_1B17_3F11_9089);
     let value = value ^ (value >> 30) ^ (value >> 60);
@@ -161,13 +159,13 @@ const VERSION: u32 = 1;
 const AT_MAGIC: usize = 0;
 const AT_VERSION: usize = 8;
 const AT_CRC: usize = 12;
-/// The checksum covers the rest of the sector.
+/// The offset of the first checksummed byte. The checksum covers the rest of the sector.
 const CRC_INPUT_START: usize = 16;
 const AT_CLUSTER: usize = 16;
 const AT_NODE: usize = 24;
 const AT_INCARNATION: usize = 32;
 const AT_CORE: usize = 40;
-const AT_RUN_NUMBER: usize = 44;
+const AT_PROCESS_RUN: usize = 44;
 const AT_SEQUENCE: usize = 48;
 const AT_SALT: usize = 56;
 const AT_FIRST_BATCH: usize = 64;
@@ -180,7 +178,7 @@ mod tests {
     #[test]
     fn the_segment_order_is_recoverable_from_salt_and_seed() {
         for order in [0, 1, 77, SEQUENCE_MAX - 1] {
-            let salt = salt(0x5EED, order, 3);
+            let salt = segment_salt(0x5EED, order, 3);
             assert_eq!(sequence_from_salt(0x5EED, salt, 3), Some(order));
             assert_eq!(sequence_from_salt(0x5EED, salt, 4), None);
             assert_eq!(sequence_from_salt(0x5EEE, salt, 3), None);

@@ -13,7 +13,7 @@ pub use header::SnapshotHeader;
 use sunstar_base::checksum::{crc32c, crc32c_append};
 
 use self::header::{AT_CRC, CRC_INPUT_START, decode_header, encode_header};
-use super::field::{put, u32_at, u64_at};
+use super::field::{put_at, u32_at, u64_at};
 use crate::planted::{PlantedBug, is_planted};
 
 /// Why a snapshot cannot be read.
@@ -49,9 +49,7 @@ pub enum SnapshotError {
 #[derive(Clone, Debug)]
 pub struct SnapshotWriter {
     header: Vec<u8>,
-    /// The number of chunks written.
-    chunks: u64,
-    /// The total size of the chunks' contents.
+    chunk_count: u64,
     content_bytes: u64,
     /// A running checksum over the checksums of the parts written so far.
     crc: u32,
@@ -64,11 +62,11 @@ impl SnapshotWriter {
     pub fn new(header: &SnapshotHeader) -> Self {
         let header = encode_header(header);
         let crc = crc32c(&header[AT_CRC..CRC_INPUT_START]);
-        Self { header, chunks: 0, content_bytes: 0, crc, finished: false }
+        Self { header, chunk_count: 0, content_bytes: 0, crc, finished: false }
     }
 
     /// Returns the encoded header, which starts the file.
-    pub fn header(&self) -> Vec<u8> {
+    pub fn encoded_header(&self) -> Vec<u8> {
         self.header.clone()
     }
 
@@ -76,12 +74,12 @@ impl SnapshotWriter {
     ///
     /// # Panics
     /// If there are [`u32::MAX`] bytes or more, or the footer was made.
-    pub fn chunk(&mut self, bytes: &[u8]) -> Vec<u8> {
+    pub fn encode_chunk(&mut self, bytes: &[u8]) -> Vec<u8> {
         assert!(!self.finished, "a chunk behind the footer");
         let length = u32::try_from(bytes.len()).ok().filter(|&length| length != FOOTER_TAG);
         let length = length.expect("a chunk is of moderate size").to_le_bytes();
         let crc = crc32c_append(crc32c(&length), bytes).to_le_bytes();
-        self.chunks += 1;
+        self.chunk_count += 1;
         self.content_bytes += bytes.len() as u64;
         self.crc = crc32c_append(self.crc, &crc);
 
@@ -95,15 +93,15 @@ impl SnapshotWriter {
     }
 
     /// Encodes the footer, which ends the file.
-    pub fn footer(&mut self) -> Vec<u8> {
+    pub fn encode_footer(&mut self) -> Vec<u8> {
         self.finished = true;
         let mut part = vec![0; FOOTER_BYTES];
-        put(&mut part, AT_FOOTER_TAG, &FOOTER_TAG.to_le_bytes());
-        put(&mut part, AT_FOOTER_CHUNKS, &self.chunks.to_le_bytes());
-        put(&mut part, AT_FOOTER_TOTAL, &self.content_bytes.to_le_bytes());
-        put(&mut part, AT_FOOTER_PARTS_CRC, &self.crc.to_le_bytes());
+        put_at(&mut part, AT_FOOTER_TAG, &FOOTER_TAG.to_le_bytes());
+        put_at(&mut part, AT_FOOTER_CHUNKS, &self.chunk_count.to_le_bytes());
+        put_at(&mut part, AT_FOOTER_TOTAL, &self.content_bytes.to_le_bytes());
+        put_at(&mut part, AT_FOOTER_SECTIONS_CRC, &self.crc.to_le_bytes());
         let crc = crc32c(&part[AT_FOOTER_CHUNKS..]);
-        put(&mut part, AT_FOOTER_CRC, &crc.to_le_bytes());
+        put_at(&mut part, AT_FOOTER_CRC, &crc.to_le_bytes());
         part
     }
 }
@@ -115,9 +113,9 @@ impl SnapshotWriter {
 /// If the snapshot is damaged, truncated or of an unknown version.
 pub fn read_snapshot(bytes: &[u8]) -> Result<(SnapshotHeader, Vec<&[u8]>), SnapshotError> {
     let mut parts = SectionParser::default();
-    let header = parts.header(bytes)?;
+    let header = parts.parse_header(bytes)?;
     let mut chunks = Vec::new();
-    while let Section::Chunk(chunk) = parts.next(&bytes[parts.offset..])? {
+    while let Section::Chunk(chunk) = parts.parse_section(&bytes[parts.offset..])? {
         chunks.push(chunk);
     }
     parts.check_end(bytes.len())?;
@@ -154,7 +152,7 @@ impl SnapshotReader {
     /// If the header is damaged or has an unknown version.
     pub fn header(&mut self) -> Result<Option<&SnapshotHeader>, SnapshotError> {
         if self.header.is_none() {
-            self.header = none_if_truncated(self.parser.header(&self.buffer))?;
+            self.header = none_if_truncated(self.parser.parse_header(&self.buffer))?;
         }
         Ok(self.header.as_ref())
     }
@@ -163,12 +161,12 @@ impl SnapshotReader {
     ///
     /// # Errors
     /// If the snapshot is damaged or has an unknown version.
-    pub fn chunk(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
+    pub fn next_chunk(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
         if self.footer_seen || self.header()?.is_none() {
             return Ok(None);
         }
         let rest = &self.buffer[self.parser.offset - self.buffer_offset..];
-        match none_if_truncated(self.parser.next(rest))? {
+        match none_if_truncated(self.parser.parse_section(rest))? {
             Some(Section::Chunk(chunk)) => Ok(Some(chunk)),
             Some(Section::Footer) => {
                 self.footer_seen = true;
@@ -184,7 +182,7 @@ impl SnapshotReader {
     /// If the snapshot is truncated or has trailing bytes.
     pub fn finish(mut self) -> Result<SnapshotHeader, SnapshotError> {
         let Some(header) = self.header.take() else {
-            return self.parser.header(&self.buffer);
+            return self.parser.parse_header(&self.buffer);
         };
         if !self.footer_seen {
             return Err(SnapshotError::Truncated { offset: self.parser.offset });
@@ -203,7 +201,6 @@ fn none_if_truncated<T>(read: Result<T, SnapshotError>) -> Result<Option<T>, Sna
     }
 }
 
-/// A chunk or the footer of a snapshot file.
 enum Section<'a> {
     Chunk(&'a [u8]),
     Footer,
@@ -216,46 +213,42 @@ struct SectionParser {
     offset: usize,
     /// A running checksum over the checksums of the parts parsed so far.
     crc: u32,
-    /// The number of chunks parsed.
-    chunks: u64,
-    /// The total size of the chunks' contents.
+    chunk_count: u64,
     content_bytes: u64,
 }
 
 impl SectionParser {
-    /// Parses the header at the start of `bytes`.
-    fn header(&mut self, bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
+    fn parse_header(&mut self, bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
         let (header, end) = decode_header(bytes)?;
         self.crc = crc32c(&bytes[AT_CRC..CRC_INPUT_START]);
         self.offset = end;
         Ok(header)
     }
 
-    /// Parses the chunk or footer at the start of `bytes`.
-    fn next<'a>(&mut self, bytes: &'a [u8]) -> Result<Section<'a>, SnapshotError> {
+    fn parse_section<'a>(&mut self, bytes: &'a [u8]) -> Result<Section<'a>, SnapshotError> {
         let offset = self.offset;
         assert!(offset.is_multiple_of(ALIGNMENT), "a part at {offset}");
         let part = bytes.get(..CHUNK_HEADER_BYTES).ok_or(SnapshotError::Truncated { offset })?;
         let tag = u32_at(part, 0);
         if tag == FOOTER_TAG {
-            self.footer(bytes)?;
+            self.parse_footer(bytes)?;
             return Ok(Section::Footer);
         }
         let chunk = read_chunk(bytes, offset, tag as usize)?;
         self.crc = crc32c_append(self.crc, &part[4..]);
-        self.chunks += 1;
+        self.chunk_count += 1;
         self.content_bytes += chunk.len() as u64;
         self.offset += CHUNK_HEADER_BYTES + chunk.len().next_multiple_of(ALIGNMENT);
         Ok(Section::Chunk(chunk))
     }
 
-    fn footer(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+    fn parse_footer(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let offset = self.offset;
         let footer = bytes.get(..FOOTER_BYTES).ok_or(SnapshotError::Truncated { offset })?;
         let right = crc32c(&footer[AT_FOOTER_CHUNKS..]) == u32_at(footer, AT_FOOTER_CRC)
-            && u64_at(footer, AT_FOOTER_CHUNKS) == self.chunks
+            && u64_at(footer, AT_FOOTER_CHUNKS) == self.chunk_count
             && u64_at(footer, AT_FOOTER_TOTAL) == self.content_bytes
-            && u32_at(footer, AT_FOOTER_PARTS_CRC) == self.crc;
+            && u32_at(footer, AT_FOOTER_SECTIONS_CRC) == self.crc;
         if !right && !is_planted(PlantedBug::FooterUnchecked) {
             return Err(SnapshotError::Damaged { offset });
         }
@@ -297,7 +290,7 @@ const AT_FOOTER_TAG: usize = 0;
 const AT_FOOTER_CRC: usize = 4;
 const AT_FOOTER_CHUNKS: usize = 8;
 const AT_FOOTER_TOTAL: usize = 16;
-const AT_FOOTER_PARTS_CRC: usize = 24;
+const AT_FOOTER_SECTIONS_CRC: usize = 24;
 const FOOTER_BYTES: usize = 32;
 
 #[cfg(test)]
@@ -308,7 +301,7 @@ mod tests {
     use super::*;
     use crate::LogOwner;
 
-    fn header() -> SnapshotHeader {
+    fn sample_header() -> SnapshotHeader {
         SnapshotHeader {
             identity: LogOwner {
                 cluster: ClusterId(1),
@@ -321,7 +314,7 @@ mod tests {
             term: Term(7),
             timestamp: WallTime(8),
             voters: vec![NodeId(1), NodeId(2), NodeId(3)],
-            outgoing: vec![NodeId(4)],
+            old_voters: vec![NodeId(4)],
             learners: vec![NodeId(9), NodeId(10)],
             voters_next: vec![NodeId(1), NodeId(9)],
             incarnations: vec![(NodeId(2), Incarnation(77))],
@@ -329,18 +322,18 @@ mod tests {
         }
     }
 
-    fn snapshot(chunks: &[&[u8]]) -> Vec<u8> {
-        snapshot_with_header(&header(), chunks)
+    fn encode_snapshot(chunks: &[&[u8]]) -> Vec<u8> {
+        snapshot_with_header(&sample_header(), chunks)
     }
 
     fn snapshot_with_header(header: &SnapshotHeader, chunks: &[&[u8]]) -> Vec<u8> {
         let mut writer = SnapshotWriter::new(header);
-        let mut bytes = writer.header();
+        let mut bytes = writer.encoded_header();
         for chunk in chunks {
-            bytes.extend(writer.chunk(chunk));
+            bytes.extend(writer.encode_chunk(chunk));
             assert!(bytes.len().is_multiple_of(ALIGNMENT));
         }
-        bytes.extend(writer.footer());
+        bytes.extend(writer.encode_footer());
         bytes
     }
 
@@ -349,16 +342,16 @@ mod tests {
         let large = [7; 5000];
         let cases: [&[&[u8]]; 4] = [&[], &[b""], &[b"one", b"", b"eight by"], &[&large]];
         for chunks in cases {
-            let bytes = snapshot(chunks);
-            assert_eq!(read_snapshot(&bytes), Ok((header(), chunks.to_vec())));
+            let bytes = encode_snapshot(chunks);
+            assert_eq!(read_snapshot(&bytes), Ok((sample_header(), chunks.to_vec())));
         }
     }
 
     #[test]
     fn lane_positions_are_stored_in_the_header() {
-        let plain = snapshot(&[b"one"]);
+        let plain = encode_snapshot(&[b"one"]);
         for length in [1, 7, 8, 65] {
-            let header = SnapshotHeader { merge_position: vec![9; length], ..header() };
+            let header = SnapshotHeader { merge_position: vec![9; length], ..sample_header() };
             let good = snapshot_with_header(&header, &[b"one"]);
             assert_eq!(read_snapshot(&good), Ok((header.clone(), vec![&b"one"[..]])));
             assert_eq!(read_in_pieces(&good, 7), Ok((header, vec![b"one".to_vec()])));
@@ -382,7 +375,7 @@ mod tests {
         let (mut reader, mut chunks) = (SnapshotReader::default(), Vec::new());
         for piece in bytes.chunks(piece) {
             reader.feed(piece);
-            while let Some(chunk) = reader.chunk()? {
+            while let Some(chunk) = reader.next_chunk()? {
                 chunks.push(chunk.to_vec());
             }
         }
@@ -391,7 +384,7 @@ mod tests {
 
     #[test]
     fn incremental_reading_matches_reading_at_once() {
-        let good = snapshot(&[b"one", b"", b"eight by", &[7; 300]]);
+        let good = encode_snapshot(&[b"one", b"", b"eight by", &[7; 300]]);
         let mut bad: Vec<Vec<u8>> = (0..good.len())
             .map(|at| {
                 let mut bad = good.clone();
@@ -419,7 +412,7 @@ mod tests {
 
     #[test]
     fn a_flipped_bit_anywhere_is_found() {
-        let good = snapshot(&[b"one", b"", b"three"]);
+        let good = encode_snapshot(&[b"one", b"", b"three"]);
         for position in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[position / 8] ^= 1 << (position % 8);
@@ -429,7 +422,7 @@ mod tests {
 
     #[test]
     fn detects_truncation_at_any_length() {
-        let good = snapshot(&[b"one", b"two"]);
+        let good = encode_snapshot(&[b"one", b"two"]);
         for length in 0..good.len() {
             assert!(read_snapshot(&good[..length]).is_err(), "{length}");
         }
@@ -439,7 +432,7 @@ mod tests {
 
     #[test]
     fn missing_repeated_and_exchanged_chunks_are_found() {
-        let good = snapshot(&[b"chunk 01", b"chunk 02"]);
+        let good = encode_snapshot(&[b"chunk 01", b"chunk 02"]);
         let (head, rest) = good.split_at(HEADER_BYTES + 10 * ALIGNMENT);
         let (one, rest) = rest.split_at(16);
         let (two, foot) = rest.split_at(16);

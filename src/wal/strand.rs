@@ -25,68 +25,61 @@ use super::{
 #[derive(Debug, Default)]
 pub(super) struct BatchChain {
     /// The chain's segments, and the groups that need them.
-    pub(super) ledger: SegmentIndex,
+    pub(super) segment_index: SegmentIndex,
     /// The replayed state of each group, excluding rewritten entries.
     groups: BTreeMap<GroupId, RecoveredGroup>,
     payload_budget: PayloadBudget,
     /// The groups whose entries are currently ignored, because earlier entries are lost.
-    holes: VecMap<GroupId, Hole>,
+    group_losses: VecMap<GroupId, Loss>,
     /// The losses that each group's `LossRecord`s already account for.
     known_losses: VecMap<GroupId, VecSet<LossId>>,
-    /// The damage found so far.
     pub(super) damage: Vec<Damage>,
     /// Whether batches with unknown contents are lost, so that any group may have lost data.
     pub(super) has_unknown_loss: bool,
     /// The position of the batch after the chain's end, if that batch was fully written and then damaged.
     pub(super) damaged_successor: Option<(SegmentId, u64)>,
-    /// Each group's entries that were rewritten to free old segments.
-    copies: VecMap<GroupId, RewrittenEntries>,
+    rewritten_entries: VecMap<GroupId, RewrittenEntries>,
     /// Each group's last entry in the segments before the log's start. Those segments are about to be overwritten, so
     /// their entries must be dropped. Otherwise a replica that lost its snapshot would rely on them.
     pub(super) released_upto: VecMap<GroupId, Index>,
     pub(super) last_batch: BatchNumber,
-    /// The header checksum of the last batch.
     pub(super) last_crc: u32,
     /// The process run that wrote the last batch.
-    run_number: u32,
+    process_run: u32,
     /// The last batch that contains records.
     pub(super) last_data_batch: BatchNumber,
-    /// The position just after the last batch.
-    pub(super) head: Option<WriteHead>,
+    pub(super) write_head: Option<WriteHead>,
     /// The entries of the damaged batch that follows the chain, if known.
     pub(super) damaged_entries: Vec<(GroupId, Index)>,
-    /// The number of batches replayed, for progress reports.
-    pub(super) batches: u64,
-    /// The total size of the replayed batches.
-    pub(super) bytes: u64,
+    pub(super) batch_count: u64,
+    pub(super) replayed_bytes: u64,
     /// The error that disqualifies this batch chain from being the log, despite valid checksums.
-    pub(super) fault: Option<LogError>,
+    pub(super) replay_error: Option<LogError>,
 }
 
-/// The first recovery pass's findings that guide the salvage of a damaged log.
-pub(super) struct Bounds {
-    /// The highest batch known to have been durable.
+/// The results of the first recovery pass, which the second pass needs to read past damage in the log.
+pub(super) struct SalvageBounds {
     pub(super) durable_upto: BatchNumber,
     /// The first batch and the process run of each segment newer than the one being read.
     pub(super) later_segments: Vec<(BatchNumber, u32)>,
 }
 
-impl Bounds {
+impl SalvageBounds {
     /// Whether a later process run started a segment at or before this batch's number, and so discarded the batch as
     /// torn or damaged.
     fn is_superseded(&self, header: &BatchHeader) -> bool {
         self.later_segments
             .iter()
-            .any(|&(first, run)| first <= header.number && run > header.run_id)
+            .any(|&(first, run)| first <= header.number && run > header.process_run)
     }
 }
 
 /// A loss that makes recovery ignore a group's later entries.
 #[derive(Clone, Copy, Debug)]
-enum Hole {
-    /// The entry at this index is lost. A new entry at or before the index closes the hole.
+enum Loss {
+    /// The entry at this index is lost. Replay resumes with a new entry at or before this index.
     LostEntry(Index),
-    /// Unknown records are lost, which may have replaced entries. Lasts until a record states where the log resumes.
+    /// Unknown records, which may have replaced entries, are lost. Replay resumes at a record that gives a resume index.
     UnknownRecords,
 }
 
@@ -95,15 +88,14 @@ impl BatchChain {
         Self { payload_budget, ..Self::default() }
     }
 
-    /// Whether the batch with this header directly follows the chain's last batch.
     pub(super) fn is_followed_by(&self, header: &BatchHeader) -> bool {
         header.number == self.last_batch.next()
             && (header.prev_crc == self.last_crc || is_planted(PlantedBug::ChainUnchecked))
-            && header.run_id >= self.run_number
+            && header.process_run >= self.process_run
     }
 
     pub(super) fn contains(&self, segment: SegmentId) -> bool {
-        self.ledger.segments.iter().any(|held| held.id == segment)
+        self.segment_index.segments.iter().any(|held| held.id == segment)
     }
 
     /// Replays a segment until the checksum chain breaks, calling `seen` for each batch. The segment's first batch must
@@ -115,14 +107,14 @@ impl BatchChain {
         bytes: &[u8],
         mut seen: impl FnMut(&Batch<'_>),
     ) {
-        self.ledger.begin_segment(segment, header.first_batch, header.salt);
+        self.segment_index.begin_segment(segment, header.first_batch, header.salt);
         let salt = header.salt;
         let mut offset = BLOCK;
         loop {
-            self.head = Some(WriteHead { segment, salt, offset: offset as u64 });
+            self.write_head = Some(WriteHead { segment, salt, offset: offset as u64 });
             self.damaged_entries.clear();
             let Some(batch) = Batch::parse(&bytes[offset..], salt) else { break };
-            if self.batches > 0 && !self.is_followed_by(&batch.header) {
+            if self.batch_count > 0 && !self.is_followed_by(&batch.header) {
                 break;
             }
             if !batch.payload_is_intact() {
@@ -131,7 +123,7 @@ impl BatchChain {
             }
             if let Err(reason) = self.replay_batch(offset as u64, &batch, true) {
                 let batch = batch.header.number;
-                self.fault = Some(LogError::InvalidBatch { segment, batch, reason });
+                self.replay_error = Some(LogError::InvalidBatch { segment, batch, reason });
                 break;
             }
             seen(&batch);
@@ -150,24 +142,25 @@ impl BatchChain {
         offset: usize,
     ) {
         let rest = bytes.get(offset..).unwrap_or_default();
-        if self.batches > 0 && damage::is_damaged(rest, salt, self.last_batch.next(), self.last_crc)
+        if self.batch_count > 0
+            && damage::is_batch_damaged(rest, salt, self.last_batch.next(), self.last_crc)
         {
             self.damaged_successor = Some((segment, offset as u64));
         }
     }
 
     /// Replays a segment of a damaged log. Records unreadable durable batches as lost, and continues after them.
-    pub(super) fn salvage(
+    pub(super) fn salvage_segment(
         &mut self,
         segment: SegmentId,
         header: &SegmentHeader,
         bytes: &[u8],
-        bounds: &Bounds,
+        bounds: &SalvageBounds,
     ) {
         let (salt, upto) = (header.salt, bounds.durable_upto);
         let (mut offset, mut suspect) = (BLOCK, None);
         let mut begun = false;
-        while offset < bytes.len() && self.fault.is_none() {
+        while offset < bytes.len() && self.replay_error.is_none() {
             let batch = Batch::parse(&bytes[offset..], salt);
             let Some(batch) = batch.filter(|batch| self.can_salvage(batch, bounds)) else {
                 suspect.get_or_insert(offset);
@@ -175,33 +168,33 @@ impl BatchChain {
                 continue;
             };
             if !std::mem::replace(&mut begun, true) {
-                self.ledger.begin_segment(segment, header.first_batch, salt);
+                self.segment_index.begin_segment(segment, header.first_batch, salt);
                 if batch.header.number != header.first_batch || !batch.payload_is_intact() {
-                    self.ledger.mark_preamble_damaged();
+                    self.segment_index.mark_preamble_damaged();
                 }
             }
             let (number, before) = (batch.header.number, suspect.take().unwrap_or(offset));
-            if self.batches > 0 && number > self.last_batch.next() {
+            if self.batch_count > 0 && number > self.last_batch.next() {
                 self.mark_batches_lost(segment, before as u64, number.0 - 1);
             }
             if let Err(reason) = self.salvage_batch(segment, offset, &batch, upto) {
-                self.fault = Some(LogError::InvalidBatch { segment, batch: number, reason });
+                self.replay_error = Some(LogError::InvalidBatch { segment, batch: number, reason });
             }
             offset += batch.disk_bytes();
-            self.head = Some(WriteHead { segment, salt, offset: offset as u64 });
+            self.write_head = Some(WriteHead { segment, salt, offset: offset as u64 });
             self.damaged_successor = None;
             self.check_next(segment, salt, bytes, offset);
         }
     }
 
     /// Whether `batch` continues a damaged log, either directly or after lost batches.
-    fn can_salvage(&self, batch: &Batch<'_>, bounds: &Bounds) -> bool {
+    fn can_salvage(&self, batch: &Batch<'_>, bounds: &SalvageBounds) -> bool {
         let (header, upto) = (&batch.header, bounds.durable_upto);
-        let follows = self.batches == 0 || self.is_followed_by(header);
+        let follows = self.batch_count == 0 || self.is_followed_by(header);
         let behind = header.number > self.last_batch.next() && header.number <= upto.next();
         let readable = header.number <= upto || batch.payload_is_intact();
         let counts = readable && !bounds.is_superseded(header);
-        counts && (follows || behind && header.run_id >= self.run_number)
+        counts && (follows || behind && header.process_run >= self.process_run)
     }
 
     fn salvage_batch(
@@ -243,7 +236,7 @@ impl BatchChain {
         self.damage.push(Damage { segment, offset, first_batch, last_batch, entries: None });
         self.has_unknown_loss = true;
         for (&group, recovered) in &mut self.groups {
-            self.holes.insert(group, Hole::UnknownRecords);
+            self.group_losses.insert(group, Loss::UnknownRecords);
             recovered.entries_lost = true;
             recovered.votes_lost = true;
         }
@@ -252,33 +245,32 @@ impl BatchChain {
     /// Records the loss of one entry, or of a copy of it.
     fn mark_entry_lost(&mut self, group: GroupId, index: Index, copy: bool) {
         if copy {
-            self.group(group);
-            if !self.ledger.is_entry_dropped(group, index) {
-                self.copies.entry(group).or_default().add_damaged(index);
+            self.group_or_insert(group);
+            if !self.segment_index.is_entry_dropped(group, index) {
+                self.rewritten_entries.entry(group).or_default().add_damaged(index);
             }
             return;
         }
-        self.group(group).entries_lost = true;
-        match self.holes.get(&group) {
-            Some(Hole::UnknownRecords) => return,
-            Some(Hole::LostEntry(first)) if *first <= index => return,
-            _ => _ = self.holes.insert(group, Hole::LostEntry(index)),
+        self.group_or_insert(group).entries_lost = true;
+        match self.group_losses.get(&group) {
+            Some(Loss::UnknownRecords) => return,
+            Some(Loss::LostEntry(first)) if *first <= index => return,
+            _ => _ = self.group_losses.insert(group, Loss::LostEntry(index)),
         }
         self.truncate_after(group, index.previous());
     }
 
-    /// Drops the group's entries after `index`.
     fn truncate_after(&mut self, group: GroupId, index: Index) {
-        self.ledger.truncate_after(group, index);
-        self.copies.entry(group).or_default().truncate_from(index.next());
-        let entries = &mut self.group(group).entries;
+        self.segment_index.truncate_after(group, index);
+        self.rewritten_entries.entry(group).or_default().truncate_from(index.next());
+        let entries = &mut self.group_or_insert(group).entries;
         entries.truncate(entries.partition_point(|entry| entry.index <= index));
     }
 
-    fn group(&mut self, group: GroupId) -> &mut RecoveredGroup {
+    fn group_or_insert(&mut self, group: GroupId) -> &mut RecoveredGroup {
         let lost = self.has_unknown_loss;
         if lost && !self.groups.contains_key(&group) {
-            self.holes.insert(group, Hole::UnknownRecords);
+            self.group_losses.insert(group, Loss::UnknownRecords);
         }
         self.groups.entry(group).or_insert_with(|| RecoveredGroup {
             entries_lost: lost,
@@ -305,10 +297,10 @@ impl BatchChain {
     /// Records the batch's position. Its number was read from disk, so it is validated against the segment first.
     fn record_extent(&mut self, offset: u64, batch: &Batch<'_>) -> Result<(), String> {
         let number = batch.header.number;
-        if !self.ledger.batch_number_fits(number) {
+        if !self.segment_index.batch_number_fits(number) {
             return Err("its number is none of its segment".to_owned());
         }
-        self.ledger.record_extent(number, Extent { offset, bytes: batch.disk_bytes() });
+        self.segment_index.record_extent(number, Extent { offset, bytes: batch.disk_bytes() });
         Ok(())
     }
 
@@ -319,14 +311,14 @@ impl BatchChain {
         record: GroupRecord,
         durable: bool,
     ) -> Result<(), String> {
-        self.group(record.group);
+        self.group_or_insert(record.group);
         if let Record::DataLoss(_, loss) = &record.record {
             self.known_losses.entry(record.group).or_default().insert(*loss);
         }
         if !self.admit_record(&record) {
             return Ok(());
         }
-        if self.ledger.apply(batch, &record).map_err(|gap| gap.to_string())? {
+        if self.segment_index.apply(batch, &record).map_err(|gap| gap.to_string())? {
             self.apply_record(record, durable);
         }
         Ok(())
@@ -340,25 +332,25 @@ impl BatchChain {
         self.damage.iter().filter(|damage| damage.may_affect(group)).all(known)
     }
 
-    /// Returns whether a record is valid despite earlier losses. Closes the group's hole if the record repairs it.
+    /// Returns whether a record can be replayed despite earlier losses. Clears the group's loss if the record repairs it.
     fn admit_record(&mut self, written: &GroupRecord) -> bool {
         let group = written.group;
-        let hole = self.holes.get(&group).filter(|_| !is_planted(PlantedBug::HolesIgnored));
+        let hole = self.group_losses.get(&group).filter(|_| !is_planted(PlantedBug::HolesIgnored));
         let Some(&hole) = hole else { return true };
         let closes = match (&written.record, hole) {
-            (Record::Entry(entry), Hole::LostEntry(index)) if entry.index <= index => true,
-            (Record::EntryCopy(entry), Hole::LostEntry(index)) if entry.index < index => false,
+            (Record::Entry(entry), Loss::LostEntry(index)) if entry.index <= index => true,
+            (Record::EntryCopy(entry), Loss::LostEntry(index)) if entry.index < index => false,
             (Record::Entry(_) | Record::EntryCopy(_), _) => return false,
-            (Record::DataLoss(doubt, _), Hole::LostEntry(index)) => doubt.resume_after < index,
-            (Record::DataLoss(doubt, _), Hole::UnknownRecords) => {
+            (Record::DataLoss(doubt, _), Loss::LostEntry(index)) => doubt.resume_after < index,
+            (Record::DataLoss(doubt, _), Loss::UnknownRecords) => {
                 doubt.resume_after < Index(u64::MAX) && self.all_losses_logged(group)
             }
             (Record::Reset(_) | Record::Retired, _) => true,
             (Record::HardState(_) | Record::RepeatedReset(_) | Record::LossRepaired, _) => false,
         };
         if closes {
-            self.holes.remove(&group);
-            self.group(group).entries_lost = false;
+            self.group_losses.remove(&group);
+            self.group_or_insert(group).entries_lost = false;
         }
         true
     }
@@ -367,12 +359,12 @@ impl BatchChain {
         let number = batch.header.number;
         self.last_batch = number;
         self.last_crc = batch.crc;
-        self.run_number = batch.header.run_id;
+        self.process_run = batch.header.process_run;
         if !batch.is_empty() {
             self.last_data_batch = self.last_batch;
         }
-        self.batches += 1;
-        self.bytes += batch.disk_bytes() as u64;
+        self.batch_count += 1;
+        self.replayed_bytes += batch.disk_bytes() as u64;
     }
 
     fn apply_record(&mut self, mut record: GroupRecord, durable: bool) {
@@ -382,14 +374,14 @@ impl BatchChain {
         let known =
             matches!(record.record, Record::DataLoss(..)) && self.all_losses_logged(record.group);
         let group = self.groups.entry(record.group).or_default();
-        let copies = self.copies.entry(record.group).or_default();
+        let copies = self.rewritten_entries.entry(record.group).or_default();
         match record.record {
             Record::Entry(entry) => {
                 copies.truncate_from(entry.index);
-                append(&mut group.entries, entry);
+                append_entry(&mut group.entries, entry);
             }
             Record::EntryCopy(entry) if is_planted(PlantedBug::CopyReplaces) => {
-                append(&mut group.entries, entry);
+                append_entry(&mut group.entries, entry);
             }
             Record::EntryCopy(entry) => copies.add(entry),
             Record::HardState(state) => {
@@ -432,7 +424,7 @@ impl BatchChain {
 
     /// Takes the replayed state of each group, with rewritten entries merged in.
     pub(super) fn take_groups(&mut self) -> BTreeMap<GroupId, RecoveredGroup> {
-        let copies = std::mem::take(&mut self.copies).into_iter();
+        let copies = std::mem::take(&mut self.rewritten_entries).into_iter();
         for (group, copies) in copies.filter(|_| !is_planted(PlantedBug::CopiesForgotten)) {
             let recovered = self.groups.entry(group).or_default();
             recovered.entries_lost |= copies.prepend_to(&mut recovered.entries);
@@ -446,7 +438,7 @@ impl BatchChain {
 }
 
 /// Appends `entry`, replacing all entries from its index on.
-fn append(entries: &mut Vec<EntryRecord>, entry: EntryRecord) {
+fn append_entry(entries: &mut Vec<EntryRecord>, entry: EntryRecord) {
     let first = entries.first().map_or(entry.index, |first| first.index);
     let keep = entry.index.0.saturating_sub(first.0);
     entries.truncate(usize::try_from(keep).expect("an index within memory"));

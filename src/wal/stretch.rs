@@ -21,7 +21,6 @@ pub struct ReadSpan {
     pub offset: u64,
     /// The number of bytes to read, in whole blocks.
     pub length: usize,
-    /// The salt of the segment.
     salt: u64,
     /// The wanted entries, in batch order.
     wanted_entries: Vec<BatchEntries>,
@@ -87,7 +86,6 @@ impl ReadSpan {
         self.wanted_entries.last().expect("at least one").entry_run.batch
     }
 
-    /// Returns the index of the last entry in the span.
     pub(super) fn last_index(&self) -> Index {
         self.wanted_entries.last().expect("at least one").entry_run.last()
     }
@@ -123,7 +121,7 @@ impl ReadSpan {
             segment: self.segment,
             offset: self.offset + part.offset as u64,
             batch: run.batch,
-            entries: (run.first.0..=run.last().0).map(|i| (part.group, Index(i))).collect(),
+            entries: (run.first_index.0..=run.last().0).map(|i| (part.group, Index(i))).collect(),
         }
     }
 }
@@ -151,7 +149,7 @@ impl BatchEntries {
                 | Record::LossRepaired => {}
             }
         }
-        let (group, first, last) = (self.group, self.entry_run.first, self.entry_run.last());
+        let (group, first, last) = (self.group, self.entry_run.first_index, self.entry_run.last());
         let wanted = entries.split_off(&first).into_values().take_while(|e| e.index <= last);
         let wanted: Vec<_> = wanted.collect();
         let complete = wanted.len() as u64 == last.0 + 1 - first.0;
@@ -161,7 +159,7 @@ impl BatchEntries {
 
 /// The positions of a segment's batches that contain entries, in ascending order.
 #[derive(Debug, Default)]
-pub(super) struct Extents {
+pub(super) struct BatchExtents {
     batches: Vec<PackedExtent>,
 }
 
@@ -169,24 +167,23 @@ pub(super) struct Extents {
 #[derive(Clone, Copy, Debug)]
 struct PackedExtent {
     /// The batch's number, relative to the segment's first batch.
-    number: u32,
+    batch: u32,
     first_block: u32,
     block_count: u32,
 }
 
-impl Extents {
+impl BatchExtents {
     /// Appends the position of batch `number`. `first` is the segment's first batch.
     pub(super) fn push(&mut self, first: BatchNumber, number: BatchNumber, extent: Extent) {
         let small = |value: u64| u32::try_from(value).expect("within a segment");
         self.batches.push(PackedExtent {
-            number: small(number.0 - first.0),
+            batch: small(number.0 - first.0),
             first_block: small(extent.offset / BLOCK as u64),
             block_count: small(extent.bytes as u64 / BLOCK as u64),
         });
     }
 
-    /// Where the last batch ends in the segment.
-    pub(super) fn end(&self) -> u64 {
+    pub(super) fn end_offset(&self) -> u64 {
         let end = |line: &PackedExtent| {
             (u64::from(line.first_block) + u64::from(line.block_count)) * BLOCK as u64
         };
@@ -196,7 +193,7 @@ impl Extents {
     /// Returns the position of batch `number`. `first` is the segment's first batch.
     pub(super) fn find(&self, first: BatchNumber, number: BatchNumber) -> Option<Extent> {
         let wanted = number.0.checked_sub(first.0)?;
-        let at = self.batches.binary_search_by_key(&wanted, |line| u64::from(line.number)).ok()?;
+        let at = self.batches.binary_search_by_key(&wanted, |line| u64::from(line.batch)).ok()?;
         let PackedExtent { first_block, block_count, .. } = self.batches[at];
         let bytes = block_count as usize * BLOCK;
         Some(Extent { offset: u64::from(first_block) * BLOCK as u64, bytes })

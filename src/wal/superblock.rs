@@ -9,7 +9,7 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
 
-use super::field::{put, u16_at, u32_at, u64_at};
+use super::field::{put_at, u16_at, u32_at, u64_at};
 use super::{BLOCK, LogConfig, LogOwner};
 
 /// The identity and layout of a data directory.
@@ -43,7 +43,7 @@ pub enum SuperblockError {
     /// The superblock was never written, because formatting the directory did not finish.
     #[error("the superblock is blank: the data directory was never formatted to the end")]
     Blank,
-    /// Neither slot can be read.
+    /// Neither of the superblock's two copies (slots) can be read.
     #[error(
         "both slots of the superblock are damaged: this node's data is lost, and it must join the \
          cluster as a new node"
@@ -87,20 +87,20 @@ impl Superblock {
     pub fn encode(&self, slot: u8) -> Vec<u8> {
         assert!(usize::from(slot) < SLOT_COUNT, "no slot {slot}");
         let mut bytes = vec![0; BLOCK];
-        put(&mut bytes, AT_MAGIC, MAGIC);
-        put(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
-        put(&mut bytes, AT_SEQUENCE, &self.sequence.to_le_bytes());
-        put(&mut bytes, AT_CLUSTER, &self.cluster.0.to_le_bytes());
-        put(&mut bytes, AT_NODE, &self.node.0.to_le_bytes());
-        put(&mut bytes, AT_INCARNATION, &self.incarnation.0.to_le_bytes());
-        put(&mut bytes, AT_SEGMENT_BYTES, &self.segment_bytes.to_le_bytes());
-        put(&mut bytes, AT_GROUPS, &self.initial_groups.to_le_bytes());
-        put(&mut bytes, AT_CORE_COUNT, &self.cores.to_le_bytes());
-        put(&mut bytes, AT_LAYOUT, &self.generation.to_le_bytes());
-        put(&mut bytes, AT_LOG_SEED, &self.log_seed.to_le_bytes());
+        put_at(&mut bytes, AT_MAGIC, MAGIC);
+        put_at(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
+        put_at(&mut bytes, AT_SEQUENCE, &self.sequence.to_le_bytes());
+        put_at(&mut bytes, AT_CLUSTER, &self.cluster.0.to_le_bytes());
+        put_at(&mut bytes, AT_NODE, &self.node.0.to_le_bytes());
+        put_at(&mut bytes, AT_INCARNATION, &self.incarnation.0.to_le_bytes());
+        put_at(&mut bytes, AT_SEGMENT_BYTES, &self.segment_bytes.to_le_bytes());
+        put_at(&mut bytes, AT_GROUPS, &self.initial_groups.to_le_bytes());
+        put_at(&mut bytes, AT_CORE_COUNT, &self.cores.to_le_bytes());
+        put_at(&mut bytes, AT_LAYOUT, &self.generation.to_le_bytes());
+        put_at(&mut bytes, AT_LOG_SEED, &self.log_seed.to_le_bytes());
         (bytes[AT_SLOT], bytes[AT_CORE_MAPPING]) = (slot, self.core_mapping);
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
-        put(&mut bytes, AT_CRC, &crc.to_le_bytes());
+        put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
         assert_eq!(Self::decode_slot(&bytes, slot), Ok(Some(*self)), "does not read back");
         bytes
     }
@@ -208,7 +208,7 @@ const AT_LOG_SEED: usize = 72;
 mod tests {
     use super::*;
 
-    fn superblock(sequence: u64) -> Superblock {
+    fn sample_superblock(sequence: u64) -> Superblock {
         Superblock {
             sequence,
             cluster: ClusterId(7),
@@ -225,14 +225,14 @@ mod tests {
 
     #[test]
     fn the_newer_slot_wins() {
-        let (old, new) = (superblock(8), superblock(9));
+        let (old, new) = (sample_superblock(8), sample_superblock(9));
         assert_eq!(Superblock::decode([&old.encode(0), &new.encode(1)]), Ok((new, 1)));
         assert_eq!(Superblock::decode([&new.encode(0), &old.encode(1)]), Ok((new, 0)));
     }
 
     #[test]
     fn a_damaged_slot_falls_back_to_the_other() {
-        let (old, new) = (superblock(8), superblock(9));
+        let (old, new) = (sample_superblock(8), sample_superblock(9));
         let mut torn = new.encode(1);
         torn[AT_SEQUENCE] ^= 1;
         assert_eq!(Superblock::decode([&old.encode(0), &torn]), Ok((old, 0)));
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_flipped_bit_anywhere_loses_the_slot() {
-        let good = superblock(1).encode(0);
+        let good = sample_superblock(1).encode(0);
         for position in 0..good.len() {
             let mut bad = good.clone();
             bad[position] ^= 0x10;
@@ -257,26 +257,26 @@ mod tests {
 
     #[test]
     fn a_misdirected_slot_counts_as_damaged() {
-        let block = superblock(1).encode(0);
+        let block = sample_superblock(1).encode(0);
         assert_eq!(Superblock::decode([&[], &block]), Err(SuperblockError::Corrupt));
     }
 
     #[test]
     fn contradicting_slots_are_refused() {
-        let other = Superblock { node: NodeId(9), ..superblock(2) };
-        let slots = [&superblock(1).encode(0)[..], &other.encode(1)];
+        let other = Superblock { node: NodeId(9), ..sample_superblock(2) };
+        let slots = [&sample_superblock(1).encode(0)[..], &other.encode(1)];
         assert_eq!(Superblock::decode(slots), Err(SuperblockError::SlotsDisagree));
-        let other = Superblock { cores: 5, ..superblock(1) };
-        let slots = [&superblock(1).encode(0)[..], &other.encode(1)];
+        let other = Superblock { cores: 5, ..sample_superblock(1) };
+        let slots = [&sample_superblock(1).encode(0)[..], &other.encode(1)];
         assert_eq!(Superblock::decode(slots), Err(SuperblockError::SlotsDisagree));
     }
 
     #[test]
     fn an_unknown_version_is_reported() {
-        let mut block = superblock(1).encode(0);
+        let mut block = sample_superblock(1).encode(0);
         block[AT_VERSION] = 2;
         let crc = crc32c(&block[CRC_INPUT_START..]);
-        put(&mut block, AT_CRC, &crc.to_le_bytes());
+        put_at(&mut block, AT_CRC, &crc.to_le_bytes());
         let refused = Superblock::decode([&block, &[]]);
         assert_eq!(refused, Err(SuperblockError::UnknownVersion { found: 2, expected: 1 }));
     }

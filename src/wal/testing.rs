@@ -16,7 +16,7 @@ use crate::{
 const SECTOR_BYTES: usize = 512;
 
 /// Returns an arbitrary, fixed owner of a log.
-pub fn identity() -> LogOwner {
+pub fn log_owner() -> LogOwner {
     LogOwner {
         cluster: ClusterId(0xC1),
         node: NodeId(2),
@@ -26,26 +26,26 @@ pub fn identity() -> LogOwner {
 }
 
 /// Returns the configuration of a log whose segments have `segment_blocks` blocks.
-pub fn config(segment_blocks: u64) -> LogConfig {
-    LogConfig { identity: identity(), segment_bytes: segment_blocks * BLOCK as u64, seed: 0x5EED }
+pub fn test_config(segment_blocks: u64) -> LogConfig {
+    LogConfig { identity: log_owner(), segment_bytes: segment_blocks * BLOCK as u64, seed: 0x5EED }
 }
 
-/// Segment files, and writes that may or may not have reached them.
+/// A simulated disk: segment files, and in-flight writes that a power loss may discard.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     /// The contents of each segment file.
     pub files: BTreeMap<SegmentId, Vec<u8>>,
-    /// The file of the end mark.
+    /// The contents of the end mark file, which records the log's last durable batch.
     pub end_mark: Vec<u8>,
     /// The writes that were issued and have not completed.
-    pub in_flight: Vec<Write>,
+    pub pending_writes: Vec<Write>,
 }
 
 impl Disk {
     /// Creates the segment files that the log requests.
     pub fn create_segments(&mut self, log: &mut Log, segment_bytes: u64) {
         let mut wanted = Vec::new();
-        log.segments_wanted(&mut wanted);
+        log.segments_to_create(&mut wanted);
         for segment in wanted {
             let bytes = vec![0; usize::try_from(segment_bytes).expect("it fits in memory")];
             assert!(self.files.insert(segment, bytes).is_none(), "{segment} exists");
@@ -61,7 +61,7 @@ impl Disk {
         }
     }
 
-    /// Raises the end mark to `end`.
+    /// Writes `end` to the end mark file as the last durable batch.
     pub fn write_end_mark(&mut self, config: LogConfig, end: BatchNumber) {
         let mut mark = EndMark::read(config, &self.end_mark);
         self.end_mark.resize(2 * BLOCK, 0);
@@ -74,14 +74,14 @@ impl Disk {
 
     /// Completes the write at `position` of those in flight.
     pub fn complete(&mut self, position: usize) -> WriteId {
-        let write = self.in_flight.swap_remove(position);
+        let write = self.pending_writes.swap_remove(position);
         self.apply(&write, |_| true);
         write.id
     }
 
     /// Simulates a power loss. `survives` decides for each sector in flight whether it reached the disk.
     pub fn lose_power(&mut self, mut survives: impl FnMut() -> bool) {
-        for write in std::mem::take(&mut self.in_flight) {
+        for write in std::mem::take(&mut self.pending_writes) {
             self.apply(&write, |_| survives());
         }
     }
@@ -99,7 +99,7 @@ impl Disk {
         }
     }
 
-    /// Reads everything back.
+    /// Recovers the log from this disk's files.
     ///
     /// # Errors
     /// If recovery rejects the log.
@@ -112,15 +112,15 @@ impl Disk {
     /// # Errors
     /// If recovery rejects the log.
     pub fn recover_with(&self, mut recovery: Recovery) -> Result<Recovered, LogError> {
-        self.read(&mut recovery)?;
+        self.feed_recovery(&mut recovery)?;
         if let Some(mut second) = recovery.salvage_pass() {
-            self.read(&mut second)?;
+            self.feed_recovery(&mut second)?;
             recovery = second;
         }
         recovery.finish()
     }
 
-    fn read(&self, recovery: &mut Recovery) -> Result<(), LogError> {
+    fn feed_recovery(&self, recovery: &mut Recovery) -> Result<(), LogError> {
         let mut ordered = BTreeSet::new();
         for (&segment, bytes) in &self.files {
             let order = recovery.inspect_header(segment, &bytes[..BLOCK])?;

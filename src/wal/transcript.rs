@@ -38,7 +38,7 @@ pub struct LogBuilder<I> {
     /// The steps not yet returned to the caller.
     steps: VecDeque<BuildStep>,
     /// A reusable buffer for the log's writes. Empty between steps.
-    writes: Vec<Write>,
+    write_buffer: Vec<Write>,
 }
 
 impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
@@ -52,7 +52,7 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
             groups: groups.into_iter(),
             records: VecDeque::new(),
             steps: VecDeque::new(),
-            writes: Vec::new(),
+            write_buffer: Vec::new(),
         }
     }
 
@@ -62,7 +62,8 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
             if let Some(record) = self.records.pop_front() {
                 self.log.stage(record.group, record.record);
             } else if let Some((group, found)) = self.groups.next() {
-                self.records.extend(records(found).map(|record| GroupRecord { group, record }));
+                self.records
+                    .extend(records_to_rebuild(found).map(|record| GroupRecord { group, record }));
             } else {
                 break;
             }
@@ -72,9 +73,9 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
 
     /// Seals the staged records as a batch, or requests the segment needed for that.
     fn seal(&mut self) {
-        if self.log.seal_batch(&mut self.writes).is_none() {
+        if self.log.seal_batch(&mut self.write_buffer).is_none() {
             let mut wanted = Vec::new();
-            self.log.segments_wanted(&mut wanted);
+            self.log.segments_to_create(&mut wanted);
             assert!(!wanted.is_empty(), "what is staged fits a segment, and none is there");
             for segment in wanted {
                 self.steps.push_back(BuildStep::Create(segment));
@@ -86,7 +87,7 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
 
     /// Queues the writes as steps and marks them complete, because the caller performs steps in order.
     fn queue_writes(&mut self) {
-        for write in self.writes.drain(..) {
+        for write in self.write_buffer.drain(..) {
             self.log.write_completed(write.id);
             self.steps.push_back(BuildStep::Write(write));
         }
@@ -100,7 +101,7 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for LogBuilder<I> {
         while self.steps.is_empty() {
             if self.stage() {
                 self.seal();
-            } else if self.log.seal_closing_batch(&mut self.writes).is_some() {
+            } else if self.log.seal_closing_batch(&mut self.write_buffer).is_some() {
                 self.queue_writes();
             } else {
                 return None;
@@ -111,7 +112,7 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for LogBuilder<I> {
 }
 
 /// Returns records whose replay reproduces `found`.
-fn records(found: RecoveredGroup) -> impl Iterator<Item = Record> {
+fn records_to_rebuild(found: RecoveredGroup) -> impl Iterator<Item = Record> {
     let kind = found.loss_kind();
     let RecoveredGroup { hard_state, last_reset, retired, entries, .. } = found;
     let doubt = kind.map(|kind| LossRecord { kind, resume_after: Index(u64::MAX) });

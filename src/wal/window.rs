@@ -9,7 +9,7 @@ use super::BatchNumber;
 pub(super) struct WriteWindow {
     /// This batch and all before it are durable; advanced by `complete`, never beyond `last_issued`.
     durable_upto: BatchNumber,
-    /// One mark per batch after `durable_upto`, in order: whether its write completed. The first is false.
+    /// For each batch after `durable_upto`, in order, whether its write has completed. The first flag is always false.
     completion_flags: VecDeque<bool>,
 }
 
@@ -24,18 +24,17 @@ impl WriteWindow {
         self.durable_upto
     }
 
-    /// The last batch whose write was issued.
     pub(super) fn last_issued(&self) -> BatchNumber {
         BatchNumber(self.durable_upto.0 + self.completion_flags.len() as u64)
     }
 
     /// How many writes have not completed.
-    pub(super) fn in_flight(&self) -> usize {
+    pub(super) fn writes_in_flight(&self) -> usize {
         self.completion_flags.iter().filter(|&&complete| !complete).count()
     }
 
     /// Numbers the next batch, whose write is being issued.
-    pub(super) fn issue(&mut self) -> BatchNumber {
+    pub(super) fn issue_batch(&mut self) -> BatchNumber {
         self.completion_flags.push_back(false);
         self.last_issued()
     }
@@ -66,13 +65,13 @@ mod tests {
     fn only_a_gapless_prefix_of_completions_is_durable() {
         let mut window = WriteWindow::new(BatchNumber(10));
         for expected in 11..=14 {
-            assert_eq!(window.issue(), BatchNumber(expected));
+            assert_eq!(window.issue_batch(), BatchNumber(expected));
         }
         assert_eq!(window.complete(BatchNumber(12)), BatchNumber(10));
         assert_eq!(window.complete(BatchNumber(13)), BatchNumber(10));
-        assert_eq!(window.in_flight(), 2);
+        assert_eq!(window.writes_in_flight(), 2);
         assert_eq!(window.complete(BatchNumber(11)), BatchNumber(13));
-        assert_eq!((window.in_flight(), window.last_issued()), (1, BatchNumber(14)));
+        assert_eq!((window.writes_in_flight(), window.last_issued()), (1, BatchNumber(14)));
         assert_eq!(window.complete(BatchNumber(14)), BatchNumber(14));
     }
 
@@ -80,8 +79,8 @@ mod tests {
     #[should_panic(expected = "completed twice")]
     fn a_write_completes_once() {
         let mut window = WriteWindow::new(BatchNumber(0));
-        window.issue();
-        window.issue();
+        window.issue_batch();
+        window.issue_batch();
         window.complete(BatchNumber(2));
         window.complete(BatchNumber(2));
     }

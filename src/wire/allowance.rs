@@ -4,10 +4,9 @@ use sunstar_base::NodeId;
 
 use crate::frame::{Frame, FrameKind, append_with, last_of_kind};
 
-/// The size of the frame's fixed fields.
 const FIXED_FIELDS_BYTES: usize = 12;
 
-/// The encoded size of one sponsor: a member that has reserved the memory.
+/// The encoded size of the record of one member that has reserved memory.
 const RESERVATION_BYTES: usize = 4;
 
 /// The mantissa bits with which a node's memory size is encoded.
@@ -20,7 +19,7 @@ const COUNTS_PERSISTENT: u8 = 4;
 const COUNTS_EXPIRING: u8 = 8;
 
 /// Flag bits: defer commands that exceed the data limit; the entry renews the locks of pipelines.
-const DEFERS_DATA_EXCESS: u8 = 16;
+const DEFER_OVER_DATA_LIMIT: u8 = 16;
 const RENEWS_LOCKS: u8 = 32;
 
 /// How a command is handled that would grow the state beyond its entry's limit.
@@ -38,11 +37,11 @@ pub enum OnFull {
 /// The limit that `maxmemory` imposes on an entry. Since cluster version 6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataLimit {
-    /// The limit on the size of the counted keys plus the growth from one command.
+    /// The limit in bytes on the keys that count towards `maxmemory`, plus the growth from one command.
     pub bytes_max: u64,
-    /// Whether keys without an expiry count.
+    /// Whether keys without a TTL count against the limit.
     pub counts_persistent: bool,
-    /// Whether keys with an expiry count too.
+    /// Whether keys with a TTL count against the limit.
     pub counts_expiring: bool,
     /// Whether a command that exceeds the limit is rejected rather than deferred.
     pub is_hard: bool,
@@ -54,9 +53,9 @@ pub struct GrowthLimitView<'a> {
     /// The size to which the entry's commands may grow the state.
     pub bytes_max: u64,
     /// How a command that would exceed `bytes_max` is handled.
-    pub excess: OnFull,
+    pub on_full: OnFull,
     /// The limit from `maxmemory`, if that is set.
-    pub data: Option<DataLimit>,
+    pub maxmemory: Option<DataLimit>,
     reservations: &'a [u8],
 }
 
@@ -72,28 +71,28 @@ impl<'a> GrowthLimitView<'a> {
     pub fn parse(frame: &Frame<'a>) -> Option<Self> {
         let (fixed, mut reservations) = frame.body.split_first_chunk::<FIXED_FIELDS_BYTES>()?;
         let (bytes_max, has) = (u64::from_le_bytes(*fixed.first_chunk()?), |it| fixed[8] & it != 0);
-        let mut data = None;
+        let mut maxmemory = None;
         if has(HAS_DATA_LIMIT) {
             let bytes_max;
             (bytes_max, reservations) = reservations.split_first_chunk()?;
-            data = Some(DataLimit {
+            maxmemory = Some(DataLimit {
                 bytes_max: u64::from_le_bytes(*bytes_max),
                 counts_persistent: has(COUNTS_PERSISTENT),
                 counts_expiring: has(COUNTS_EXPIRING),
-                is_hard: !has(DEFERS_DATA_EXCESS),
+                is_hard: !has(DEFER_OVER_DATA_LIMIT),
             });
         }
-        let excess = match (has(REJECTS_EXCESS), has(RENEWS_LOCKS)) {
+        let on_full = match (has(REJECTS_EXCESS), has(RENEWS_LOCKS)) {
             (true, _) => OnFull::Reject,
             (false, true) => OnFull::DeferWithLocks,
             (false, false) => OnFull::Defer,
         };
-        Some(Self { bytes_max, excess, data, reservations })
+        Some(Self { bytes_max, on_full, maxmemory, reservations })
     }
 
     /// Returns the `--memory` that `node` had when it reserved memory, rounded down by under 1/256; `None` if it
     /// reserved none.
-    pub fn memory_of(&self, node: NodeId) -> Option<u64> {
+    pub fn node_memory(&self, node: NodeId) -> Option<u64> {
         let name = short_id(node);
         let sponsors = self.reservations.as_chunks::<RESERVATION_BYTES>().0;
         let &[.., fraction, exponent] = sponsors.iter().find(|it| it[..2] == name)?;
@@ -119,7 +118,7 @@ pub fn encode_allowance(
             HAS_DATA_LIMIT
                 | flag(COUNTS_PERSISTENT, it.counts_persistent)
                 | flag(COUNTS_EXPIRING, it.counts_expiring)
-                | flag(DEFERS_DATA_EXCESS, !it.is_hard)
+                | flag(DEFER_OVER_DATA_LIMIT, !it.is_hard)
         });
         let of_excess = match excess {
             OnFull::Defer => 0,
@@ -166,12 +165,15 @@ mod tests {
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
         let read = GrowthLimitView::from_entry(&payload).expect("it has one");
-        assert_eq!((read.bytes_max, read.excess, read.data), (u64::MAX, OnFull::Reject, data));
+        assert_eq!(
+            (read.bytes_max, read.on_full, read.maxmemory),
+            (u64::MAX, OnFull::Reject, data)
+        );
         for (node, memory) in sponsors {
-            let said = read.memory_of(node).expect("it is a sponsor");
+            let said = read.node_memory(node).expect("it is a sponsor");
             assert!(said <= memory && said >= memory - memory / 256, "{said} for {memory}");
         }
-        assert_eq!(read.memory_of(NodeId(2)), None);
+        assert_eq!(read.node_memory(NodeId(2)), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::WireError;
 use super::error::check_count;
 use super::frame::{Frame, FrameKind, append_with};
 
-/// The maximum number of slots in one [`Fetch`].
+/// The maximum number of slots in one [`FetchRequest`].
 pub const FETCH_SLOTS_MAX: usize = 1_024;
 
 /// The longest pause of proposals that a [`BackupStep::PinSnapshot`] is granted.
@@ -25,7 +25,7 @@ pub struct BackupRequest {
     /// The replica's group.
     pub group: GroupId,
     /// The backup's ID.
-    pub backup: u64,
+    pub backup_id: u64,
     /// The operation to perform.
     pub step: BackupStep,
 }
@@ -36,14 +36,14 @@ pub enum BackupStep {
     /// Take an in-memory snapshot, and describe it with a [`PinInfo`].
     PinSnapshot {
         /// How long the core must stop proposing; 0 leaves a running pause unchanged.
-        pause: Micros,
+        proposal_pause: Micros,
     },
     /// Resume proposing after a `PinSnapshot`.
     Resume {
         /// The pinned snapshot is kept if it has this log index, and dropped otherwise.
-        keep: Option<Index>,
+        keep_index: Option<Index>,
     },
-    /// Send slots of the newest snapshot, as a [`Fetched`].
+    /// Send slots of the newest snapshot, as a [`FetchReply`].
     Fetch(FetchRequest),
     /// Keep only the newest snapshots, for another [`SNAPSHOT_LIFETIME`].
     KeepSnapshots {
@@ -61,7 +61,7 @@ pub struct FetchRequest {
     pub bytes: u32,
     /// The number of the next chunk to send of the first requested slot; 0 starts a new round.
     pub next_chunk: u64,
-    /// Slots, each with the hash of the content that the backup has.
+    /// The requested slots, each with the hash of the content that the backup already has.
     pub slots: Vec<(Slot, u64)>,
 }
 
@@ -71,7 +71,7 @@ impl BackupRequest {
         append_with(FrameKind::Backup, out, |out| {
             out.extend(self.request.to_le_bytes());
             out.extend(self.group.0.to_le_bytes());
-            out.extend(self.backup.to_le_bytes());
+            out.extend(self.backup_id.to_le_bytes());
             self.step.encode(out);
         });
     }
@@ -81,17 +81,17 @@ impl BackupRequest {
     /// # Errors
     /// If the frame is not a valid backup request.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let mut fields = FieldReader(frame.body_of(FrameKind::Backup)?);
-        let (request, group, backup) = (fields.u64()?, GroupId(fields.u32()?), fields.u64()?);
-        Ok(Self { request, group, backup, step: BackupStep::parse(fields)? })
+        let mut fields = FieldReader(frame.body_of_kind(FrameKind::Backup)?);
+        let (request, group, backup_id) = (fields.u64()?, GroupId(fields.u32()?), fields.u64()?);
+        Ok(Self { request, group, backup_id, step: BackupStep::parse(fields)? })
     }
 }
 
 impl BackupStep {
     fn encode(&self, out: &mut Vec<u8>) {
         let (kind, argument) = match self {
-            Self::PinSnapshot { pause } => (1, pause.0),
-            Self::Resume { keep } => (2, keep.map_or(0, |index| index.0)),
+            Self::PinSnapshot { proposal_pause } => (1, proposal_pause.0),
+            Self::Resume { keep_index } => (2, keep_index.map_or(0, |index| index.0)),
             Self::Fetch(fetch) => (3, fetch.index.0),
             Self::KeepSnapshots { count } => (4, u64::from(*count)),
         };
@@ -111,8 +111,8 @@ impl BackupStep {
 
     fn parse(mut fields: FieldReader<'_>) -> Result<Self, WireError> {
         Ok(match (fields.u8()?, fields.u64()?) {
-            (1, pause) => Self::PinSnapshot { pause: Micros(pause) },
-            (2, index) => Self::Resume { keep: (index != 0).then_some(Index(index)) },
+            (1, pause) => Self::PinSnapshot { proposal_pause: Micros(pause) },
+            (2, index) => Self::Resume { keep_index: (index != 0).then_some(Index(index)) },
             (3, index) => {
                 let (bytes, next_chunk, pairs) = (fields.u32()?, fields.u64()?, fields.blob()?);
                 check_count("slots", pairs.len() / 10, FETCH_SLOTS_MAX)?;
@@ -143,7 +143,7 @@ pub struct PinInfo {
 }
 
 impl PinInfo {
-    /// Encodes the description.
+    /// Encodes the metadata of the pinned snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = [self.index.0, self.epoch, self.content_hash].map(u64::to_le_bytes).concat();
         out.push(self.is_paused.into());
@@ -152,7 +152,7 @@ impl PinInfo {
         out
     }
 
-    /// Parses an encoded description.
+    /// Parses the metadata of a pinned snapshot.
     ///
     /// # Errors
     /// If the bytes are malformed.
@@ -169,27 +169,27 @@ impl PinInfo {
     }
 }
 
-/// The result of a [`Fetch`].
+/// The response to a [`FetchRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fetched<P> {
+pub struct FetchReply<P> {
     /// The number of leading requested slots that this response completes.
-    pub completed: u16,
+    pub slots_done: u16,
     /// The chunks of the completed slots, and of the slot after them.
     pub chunks: Vec<P>,
 }
 
-impl Fetched<Vec<u8>> {
+impl FetchReply<Vec<u8>> {
     /// Encodes the response.
     pub fn encode(&self) -> Vec<u8> {
         let length: usize = self.chunks.iter().map(|piece| 4 + piece.len()).sum();
         let mut out = Vec::with_capacity(2 + length);
-        out.extend(self.completed.to_le_bytes());
+        out.extend(self.slots_done.to_le_bytes());
         self.chunks.iter().for_each(|piece| push_blob(&mut out, piece));
         out
     }
 }
 
-impl<'a> Fetched<&'a [u8]> {
+impl<'a> FetchReply<&'a [u8]> {
     /// Parses an encoded response.
     ///
     /// # Errors
@@ -197,7 +197,7 @@ impl<'a> Fetched<&'a [u8]> {
     pub fn parse(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut fields = FieldReader(bytes);
         Ok(Self {
-            completed: u16::from_le_bytes(fields.array()?),
+            slots_done: u16::from_le_bytes(fields.array()?),
             chunks: fields.list(FieldReader::blob)?,
         })
     }
@@ -319,7 +319,7 @@ mod tests {
 
     fn round_trip(step: BackupStep, body_max: usize) -> Result<(), WireError> {
         let (request, mut out) =
-            (BackupRequest { request: 1, group: GroupId(2), backup: 3, step }, Vec::new());
+            (BackupRequest { request: 1, group: GroupId(2), backup_id: 3, step }, Vec::new());
         request.encode(&mut out);
         let frame = scan_trusted(&out).unwrap();
         let body = &frame.body[..frame.body.len().min(body_max)];
@@ -333,8 +333,8 @@ mod tests {
             BackupStep::Fetch(FetchRequest { index: Index(4), bytes: 5, next_chunk: 6, slots })
         };
         for step in [
-            BackupStep::PinSnapshot { pause: Micros(4) },
-            BackupStep::Resume { keep: Some(Index(4)) },
+            BackupStep::PinSnapshot { proposal_pause: Micros(4) },
+            BackupStep::Resume { keep_index: Some(Index(4)) },
             BackupStep::KeepSnapshots { count: 4 },
             fetch(FETCH_SLOTS_MAX),
         ] {

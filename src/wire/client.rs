@@ -10,13 +10,13 @@ mod request;
 mod request_builder;
 
 pub use answer::{Answer, Outcome, Status};
-pub use local::{LOCAL, LocalReply, is_local};
+pub use local::{LOCAL_BIT, LocalReply, is_local};
 pub use reply::{
     Answers, OwnedReply, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply,
 };
 pub use request::{
-    APART, BY_SLOT, EXPECT_ABSENT, FOLLOWS, Operation, OperationKind, Operations, ReadBatch,
-    Request, WriteBatch, operation_kinds, parse_request, route,
+    BY_SLOT, EXPECT_ABSENT, FLAG_MAY_OVERTAKE, ORDERED, Operation, OperationKind, Operations,
+    ReadBatch, Request, WriteBatch, operation_kinds, parse_request, peek_route,
 };
 pub use request_builder::{
     RequestBuilder, SealedRequest, encode_close_session, encode_map_request,

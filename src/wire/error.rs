@@ -16,7 +16,7 @@ pub enum WireError {
     Malformed(Box<str>),
     /// A list in the frame exceeds its limit.
     #[error("{count} {what} in one frame; at most {max} are accepted")]
-    TooMany {
+    TooManyItems {
         /// The name of the list's items.
         what: &'static str,
         /// The number of items.
@@ -28,7 +28,7 @@ pub enum WireError {
     #[error(
         "command {position} of the frame: its {what} has {length} bytes; {min} to {max} are accepted"
     )]
-    Length {
+    BadLength {
         /// The command's zero-based position in the frame.
         position: usize,
         /// The invalid field: `key`, `value` or `expected value`.
@@ -79,7 +79,7 @@ pub enum WireError {
     #[error(
         "the shard map's slots {first} to {last} overlap others, are no slots, or have no group"
     )]
-    SlotRange {
+    BadSlotRange {
         /// The first slot of the invalid range.
         first: u16,
         /// The last slot of the invalid range.
@@ -87,7 +87,7 @@ pub enum WireError {
     },
     /// An unknown enum value, sent by a newer release.
     #[error("{what} {number} is not known here: let the older nodes be upgraded first")]
-    Unknown {
+    UnknownValue {
         /// The name of the enum.
         what: &'static str,
         /// The unknown value.
@@ -115,7 +115,7 @@ where
     let options = VerifierOptions {
         max_depth: DEPTH_MAX,
         max_tables: body.len() / TABLE_BYTES_MIN + 1,
-        max_apparent_size: body.len() * EXPANSION_MAX + EXPANSION_SLACK,
+        max_apparent_size: body.len() * VERIFIER_SIZE_FACTOR + VERIFIER_SIZE_SLACK,
         ignore_missing_null_terminator: false,
     };
     flatbuffers::root_with_opts::<T>(&options, body)
@@ -128,16 +128,15 @@ const DEPTH_MAX: usize = 4;
 /// The minimum bytes per table: the offset to it, its vtable offset, and any padding.
 const TABLE_BYTES_MIN: usize = 8;
 
-/// The verifier counts a table's vtable twice and once more for each table that shares it.
-const EXPANSION_MAX: usize = 8;
-const EXPANSION_SLACK: usize = 256;
+/// The most bytes verified per byte of a body. A vtable counts twice, and again for each table that shares it.
+const VERIFIER_SIZE_FACTOR: usize = 8;
+const VERIFIER_SIZE_SLACK: usize = 256;
 
 /// Fails if `count` exceeds `max`. `what` names the items in the error.
 pub(super) fn check_count(what: &'static str, count: usize, max: usize) -> Result<(), WireError> {
-    if count <= max { Ok(()) } else { Err(WireError::TooMany { what, count, max }) }
+    if count <= max { Ok(()) } else { Err(WireError::TooManyItems { what, count, max }) }
 }
 
-/// Returns the first line of the verifier's error.
 fn first_error_line(error: &InvalidFlatbuffer) -> Box<str> {
     error.to_string().lines().next().unwrap_or_default().into()
 }

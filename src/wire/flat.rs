@@ -15,16 +15,15 @@ use flatbuffers::VOffsetT;
 use sunstar_base::Bytes;
 
 use super::WireError;
-use super::frame::{FrameKind, HEADER, append_with};
+use super::frame::{FrameKind, HEADER_LEN, append_with};
 
-/// A flat root table, read in place.
 #[derive(Clone, Copy)]
 pub(super) struct FlatTable<'a> {
     body: &'a [u8],
     /// The offset of the table in `body`.
     start: usize,
     /// The table's bytes, with the length that its vtable declares.
-    table: &'a [u8],
+    table_bytes: &'a [u8],
     /// The vtable: each field's offset in the table, or 0 if the field is absent.
     vtable: &'a [u8],
 }
@@ -53,7 +52,7 @@ impl<'a> FlatTable<'a> {
     /// If there is none.
     #[inline]
     pub(super) fn root(body: &'a [u8]) -> Result<Self, WireError> {
-        Self::find_root(body).ok_or_else(|| malformed("it has no root table"))
+        Self::find_root(body).ok_or_else(|| malformed_error("it has no root table"))
     }
 
     /// Reads a `u64` field; 0 if it is absent.
@@ -62,19 +61,17 @@ impl<'a> FlatTable<'a> {
     /// If the field lies outside the table.
     #[inline]
     pub(super) fn u64(&self, field: VOffsetT) -> Result<u64, WireError> {
-        self.number(field).map(u64::from_le_bytes)
+        self.scalar_bytes(field).map(u64::from_le_bytes)
     }
 
-    /// Reads a `u32` field, like [`Self::u64`].
     #[inline]
     pub(super) fn u32(&self, field: VOffsetT) -> Result<u32, WireError> {
-        self.number(field).map(u32::from_le_bytes)
+        self.scalar_bytes(field).map(u32::from_le_bytes)
     }
 
-    /// Reads a `u8` field, like [`Self::u64`].
     #[inline]
     pub(super) fn u8(&self, field: VOffsetT) -> Result<u8, WireError> {
-        self.number(field).map(u8::from_le_bytes)
+        self.scalar_bytes(field).map(u8::from_le_bytes)
     }
 
     /// The elements of a vector, `SIZE` bytes each; `None` if it is absent.
@@ -87,7 +84,7 @@ impl<'a> FlatTable<'a> {
         field: VOffsetT,
     ) -> Result<Option<&'a [[u8; SIZE]]>, WireError> {
         let Some(place) = self.field_offset(field) else { return Ok(None) };
-        self.elements(place).map(Some).ok_or_else(|| malformed("a vector leads out of it"))
+        self.elements(place).map(Some).ok_or_else(|| malformed_error("a vector leads out of it"))
     }
 
     /// Reads a vector that the schema requires.
@@ -99,7 +96,7 @@ impl<'a> FlatTable<'a> {
         &self,
         field: VOffsetT,
     ) -> Result<&'a [[u8; SIZE]], WireError> {
-        self.vector(field)?.ok_or_else(|| malformed("it lacks a vector"))
+        self.vector(field)?.ok_or_else(|| malformed_error("it lacks a vector"))
     }
 
     fn find_root(body: &'a [u8]) -> Option<Self> {
@@ -107,15 +104,17 @@ impl<'a> FlatTable<'a> {
         let back = i32::from_le_bytes(bytes_at(body, start)?);
         let at = usize::try_from(i64::try_from(start).ok()? - i64::from(back)).ok()?;
         let length = |at| Some(usize::from(u16::from_le_bytes(bytes_at(body, at)?)));
-        let (vtable, table) = (length(at)?, length(at + size_of::<VOffsetT>())?);
-        let (vtable, table) = (body.get(at..at + vtable)?, body.get(start..start + table)?);
-        Some(Self { body, start, table, vtable })
+        let (vtable, table_bytes) = (length(at)?, length(at + size_of::<VOffsetT>())?);
+        let (vtable, table_bytes) =
+            (body.get(at..at + vtable)?, body.get(start..start + table_bytes)?);
+        Some(Self { body, start, table_bytes, vtable })
     }
 
     #[inline]
-    fn number<const SIZE: usize>(&self, field: VOffsetT) -> Result<[u8; SIZE], WireError> {
+    fn scalar_bytes<const SIZE: usize>(&self, field: VOffsetT) -> Result<[u8; SIZE], WireError> {
         let Some(place) = self.field_offset(field) else { return Ok([0; SIZE]) };
-        bytes_at(self.table, place).ok_or_else(|| malformed("a number leads out of its table"))
+        bytes_at(self.table_bytes, place)
+            .ok_or_else(|| malformed_error("a number leads out of its table"))
     }
 
     /// Returns a field's offset in the table, if it is present.
@@ -127,21 +126,20 @@ impl<'a> FlatTable<'a> {
 
     #[inline]
     fn elements<const SIZE: usize>(&self, place: usize) -> Option<&'a [[u8; SIZE]]> {
-        let offset = u32::from_le_bytes(bytes_at(self.table, place)?) as usize;
+        let offset = u32::from_le_bytes(bytes_at(self.table_bytes, place)?) as usize;
         let start = self.start + place + offset;
         let count = u32::from_le_bytes(bytes_at(self.body, start)?) as usize;
-        let elements = self.body.get(start + COUNT_BYTES..)?.get(..count.checked_mul(SIZE)?)?;
+        let elements =
+            self.body.get(start + VECTOR_COUNT_BYTES..)?.get(..count.checked_mul(SIZE)?)?;
         Some(elements.as_chunks().0)
     }
 }
 
 impl<'a> Field<'a> {
-    /// Creates a vector field of bytes.
     pub(super) const fn bytes(bytes: &'a [u8]) -> Self {
         Self::Vector { count: bytes.len(), bytes }
     }
 
-    /// Creates a vector field of structs.
     pub(super) const fn structs<const SIZE: usize>(structs: &'a [[u8; SIZE]]) -> Self {
         Self::Vector { count: structs.len(), bytes: structs.as_flattened() }
     }
@@ -186,7 +184,7 @@ pub(super) fn append_flat<const FIELDS: usize>(
 pub(super) fn write_prefix<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
     const { assert!(FIELDS <= FIELDS_MAX) };
     out.clear();
-    out.extend_from_slice(&[0; HEADER]);
+    out.extend_from_slice(&[0; HEADER_LEN]);
     write_flat(fields, out);
     out.pop();
 }
@@ -216,7 +214,7 @@ fn write_flat<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u
             Field::U64(value) => set_field(&mut head, start, &mut long, value.to_le_bytes()),
             Field::Vector { .. } | Field::ChunkedBytes(_) => {
                 let vector = offset_before_boundary(end);
-                end = vector + COUNT_BYTES + field.elements_size() + 1;
+                end = vector + VECTOR_COUNT_BYTES + field.elements_size() + 1;
                 let offset = u32_bytes(vector - start - word);
                 set_field(&mut head, start, &mut word, offset)
             }
@@ -283,18 +281,16 @@ fn u16_bytes(number: usize) -> [u8; 2] {
     u16::try_from(number).expect("a table has some bytes").to_le_bytes()
 }
 
-fn malformed(how: &str) -> WireError {
+fn malformed_error(how: &str) -> WireError {
     WireError::Malformed(how.into())
 }
 
 /// Bytes of the offset that a body begins with.
 const ROOT_BYTES: usize = 4;
 
-/// The size of the vtable offset at the start of a table.
 const VTABLE_OFFSET_BYTES: usize = 4;
 
-/// Bytes of the count that a vector begins with.
-const COUNT_BYTES: usize = 4;
+const VECTOR_COUNT_BYTES: usize = 4;
 
 /// The largest alignment of any number or struct.
 const ALIGNMENT: usize = 8;

@@ -19,7 +19,7 @@ use sunstar_base::checksum::crc32c;
 use super::WireError;
 
 /// The size of a frame header in bytes.
-pub const HEADER: usize = 16;
+pub const HEADER_LEN: usize = 16;
 
 /// The protocol version that both sides of a handshake must have.
 pub const PROTOCOL_VERSION: u32 = 2;
@@ -112,15 +112,14 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Returns the body if the frame is of the kind `wanted`.
-    pub(super) fn body_of(&self, wanted: FrameKind) -> Result<&'a [u8], WireError> {
+    pub(super) fn body_of_kind(&self, wanted: FrameKind) -> Result<&'a [u8], WireError> {
         if self.kind == wanted { Ok(self.body) } else { Err(WireError::UnexpectedKind(self.kind)) }
     }
 }
 
 /// The result of scanning a buffer for its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scan<'a> {
+pub enum Scanned<'a> {
     /// The buffer holds only a part of a frame.
     Incomplete {
         /// The buffer length that the next scan needs: the size of the header, or of the whole frame.
@@ -164,20 +163,20 @@ pub enum FrameError {
 ///
 /// # Errors
 /// If the buffer cannot begin with an intact frame whose body has at most `body_max` bytes.
-pub fn scan(buffer: &[u8], body_max: usize) -> Result<Scan<'_>, FrameError> {
+pub fn scan(buffer: &[u8], body_max: usize) -> Result<Scanned<'_>, FrameError> {
     if buffer.as_ptr().align_offset(ALIGNMENT) != 0 {
         return Err(FrameError::Misaligned);
     }
-    let Some(bytes) = buffer.first_chunk::<HEADER>() else {
-        return Ok(Scan::Incomplete { needed: HEADER });
+    let Some(bytes) = buffer.first_chunk::<HEADER_LEN>() else {
+        return Ok(Scanned::Incomplete { needed: HEADER_LEN });
     };
     let header = Header::read(bytes);
     let kind = header.check(bytes, body_max)?;
     let Some(frame) = header.frame(kind, buffer) else {
-        return Ok(Scan::Incomplete { needed: header.frame_length() });
+        return Ok(Scanned::Incomplete { needed: header.frame_length() });
     };
-    if crc32c(&frame.bytes[HEADER..]) == header.body_crc {
-        Ok(Scan::Frame(frame))
+    if crc32c(&frame.bytes[HEADER_LEN..]) == header.body_crc {
+        Ok(Scanned::Frame(frame))
     } else {
         Err(FrameError::BadChecksum)
     }
@@ -229,12 +228,11 @@ struct Header {
     header_crc: u32,
 }
 
-/// Bytes of a header that its own checksum covers.
 const HEADER_CHECKSUMMED_BYTES: usize = 12;
 
 impl Header {
     #[inline]
-    fn read(bytes: &[u8; HEADER]) -> Self {
+    fn read(bytes: &[u8; HEADER_LEN]) -> Self {
         let word = |at: usize| {
             u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
         };
@@ -249,10 +247,10 @@ impl Header {
     }
 
     /// The header of a frame whose body has `length` bytes, without its checksums.
-    fn encode(kind: FrameKind, length: usize) -> [u8; HEADER] {
+    fn encode(kind: FrameKind, length: usize) -> [u8; HEADER_LEN] {
         let length = u32::try_from(length).expect("bodies are limited to megabytes");
         assert_eq!(FrameKind::from_number(kind as u8), Some(kind), "no receiver knows this kind");
-        let mut bytes = [0; HEADER];
+        let mut bytes = [0; HEADER_LEN];
         bytes[..4].copy_from_slice(&length.to_le_bytes());
         bytes[4] = kind as u8;
         bytes[5] = FRAME_VERSION;
@@ -260,7 +258,7 @@ impl Header {
     }
 
     /// Validates the header, which was parsed from `bytes`, and returns its kind.
-    fn check(&self, bytes: &[u8; HEADER], body_max: usize) -> Result<FrameKind, FrameError> {
+    fn check(&self, bytes: &[u8; HEADER_LEN], body_max: usize) -> Result<FrameKind, FrameError> {
         if crc32c(&bytes[..HEADER_CHECKSUMMED_BYTES]) != self.header_crc {
             return Err(FrameError::BadHeader);
         }
@@ -281,16 +279,15 @@ impl Header {
         self.length as usize
     }
 
-    /// Bytes of the whole frame.
     #[inline]
     fn frame_length(&self) -> usize {
-        HEADER + self.body_length().next_multiple_of(ALIGNMENT)
+        HEADER_LEN + self.body_length().next_multiple_of(ALIGNMENT)
     }
 
     /// Returns this header's frame at the front of `buffer`, if it is complete.
     fn frame<'a>(&self, kind: FrameKind, buffer: &'a [u8]) -> Option<Frame<'a>> {
         let bytes = buffer.get(..self.frame_length())?;
-        Some(Frame { kind, body: &bytes[HEADER..HEADER + self.body_length()], bytes })
+        Some(Frame { kind, body: &bytes[HEADER_LEN..HEADER_LEN + self.body_length()], bytes })
     }
 }
 

@@ -44,11 +44,11 @@ pub struct ClientHelloReply {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PeerPurpose {
-    /// Messages between the replicas on two cores.
+    /// The connection carries the messages between the replicas on two cores.
     #[default]
-    Link = 0,
+    ReplicaLink = 0,
     /// The failure detector's pings, between core 0 of both nodes.
-    Detector = 1,
+    FailureDetector = 1,
 }
 
 /// The handshake request of a node that connects to another.
@@ -158,7 +158,7 @@ impl ClientHello {
     /// # Errors
     /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let body = frame.body_of(FrameKind::ClientHello)?;
+        let body = frame.body_of_kind(FrameKind::ClientHello)?;
         let hello = verified_root::<schema::ClientHello<'_>>(body)?;
         Ok(Self {
             protocol: hello.protocol(),
@@ -169,7 +169,7 @@ impl ClientHello {
 
     /// The credentials in a frame, if it is a valid hello that has any.
     pub fn credentials<'a>(frame: &Frame<'a>) -> Option<Credentials<'a>> {
-        let body = frame.body_of(FrameKind::ClientHello).ok()?;
+        let body = frame.body_of_kind(FrameKind::ClientHello).ok()?;
         let hello = verified_root::<schema::ClientHello<'_>>(body).ok()?;
         Some((hello.user()?.bytes(), hello.password()?.bytes()))
     }
@@ -202,7 +202,7 @@ impl ClientHelloReply {
     /// # Errors
     /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let body = frame.body_of(FrameKind::ClientHelloReply)?;
+        let body = frame.body_of_kind(FrameKind::ClientHelloReply)?;
         let reply = verified_root::<schema::ClientHelloReply<'_>>(body)?;
         Ok(Self {
             protocol: reply.protocol(),
@@ -218,8 +218,8 @@ impl ClientHelloReply {
 impl PeerPurpose {
     fn from_number(number: u8) -> Result<Self, WireError> {
         match number {
-            0 => Ok(Self::Link),
-            1 => Ok(Self::Detector),
+            0 => Ok(Self::ReplicaLink),
+            1 => Ok(Self::FailureDetector),
             other => Err(WireError::UnknownPurpose(other)),
         }
     }
@@ -251,7 +251,7 @@ impl PeerHello {
     /// # Errors
     /// If the frame is of another kind or malformed, or its purpose is unknown.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let body = frame.body_of(FrameKind::PeerHello)?;
+        let body = frame.body_of_kind(FrameKind::PeerHello)?;
         let hello = verified_root::<schema::PeerHello<'_>>(body)?;
         Ok(Self {
             protocol: hello.protocol(),
@@ -297,7 +297,7 @@ impl PeerHelloReply {
     /// # Errors
     /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let body = frame.body_of(FrameKind::PeerHelloReply)?;
+        let body = frame.body_of_kind(FrameKind::PeerHelloReply)?;
         let reply = verified_root::<schema::PeerHelloReply<'_>>(body)?;
         Ok(Self {
             protocol: reply.protocol(),
@@ -346,7 +346,7 @@ impl Ping {
     /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let kind = if frame.kind == FrameKind::Pong { FrameKind::Pong } else { FrameKind::Ping };
-        let ping = verified_root::<schema::Ping<'_>>(frame.body_of(kind)?)?;
+        let ping = verified_root::<schema::Ping<'_>>(frame.body_of_kind(kind)?)?;
         let read = |it: &schema::Replaced| Replaced {
             node: NodeId(it.node()),
             incarnation: Incarnation(it.incarnation()),

@@ -59,7 +59,6 @@ pub struct SlotRun {
     pub group: GroupId,
 }
 
-/// The maximum number of groups in a map.
 const GROUPS_MAX: usize = NODES_MAX * CORES_MAX;
 
 impl ClusterView {
@@ -135,7 +134,7 @@ impl GroupView {
 /// If the frame is of another kind, is malformed or exceeds a limit, or if its slot ranges are unordered, overlap, are
 /// out of bounds or name an unknown group.
 pub fn parse_map_reply(frame: &Frame<'_>) -> Result<(u64, ClusterView), WireError> {
-    let body = frame.body_of(FrameKind::MapReply)?;
+    let body = frame.body_of_kind(FrameKind::MapReply)?;
     let map = verified_root::<schema::MapReply<'_>>(body)?;
     check_count("nodes", map.nodes().len(), NODES_MAX)?;
     check_count("groups", map.groups().len(), GROUPS_MAX)?;
@@ -168,7 +167,7 @@ fn check_slots(view: &ClusterView) -> Result<(), WireError> {
     for &SlotRun { first, last, group } in &view.slots {
         let in_order = free_from <= first && first <= last && last < SLOT_COUNT;
         if !in_order || groups.binary_search(&group).is_err() {
-            return Err(WireError::SlotRange { first, last });
+            return Err(WireError::BadSlotRange { first, last });
         }
         free_from = last + 1;
     }

@@ -88,7 +88,7 @@ fn parse_holdings(step: &schema::Step<'_>) -> Result<Vec<HeldRange>, WireError> 
     let holding = |holding: &schema::Holding| {
         let (first, last) = (holding.first(), holding.last());
         if free_from > first || first > last || last >= SLOT_COUNT {
-            return Err(WireError::SlotRange { first, last });
+            return Err(WireError::BadSlotRange { first, last });
         }
         free_from = last + 1;
         let state = match holding.held() {
@@ -97,7 +97,7 @@ fn parse_holdings(step: &schema::Step<'_>) -> Result<Vec<HeldRange>, WireError> 
             schema::Held::Leaving => State::Leaving,
             schema::Held::Served => State::Served,
             schema::Held(number) => {
-                return Err(WireError::Unknown { what: "the state of a slot", number });
+                return Err(WireError::UnknownValue { what: "the state of a slot", number });
             }
         };
         Ok(HeldRange { first, last, state, epoch: holding.epoch() })
@@ -112,10 +112,10 @@ fn parse_groups(step: &schema::Step<'_>) -> Result<Vec<GroupId>, WireError> {
 
 fn parse_slot(step: &schema::Step<'_>) -> Result<Slot, WireError> {
     let number = step.slot();
-    Slot::new(number).ok_or(WireError::SlotRange { first: number, last: number })
+    Slot::new(number).ok_or(WireError::BadSlotRange { first: number, last: number })
 }
 
-fn ranges_of(
+fn read_ranges(
     runs: Option<flatbuffers::Vector<'_, schema::Run>>,
 ) -> Result<Vec<SlotRun>, WireError> {
     let Some(runs) = runs else { return Ok(Vec::new()) };
@@ -125,7 +125,7 @@ fn ranges_of(
         let SlotRun { first, last, group } =
             SlotRun { first: run.first(), last: run.last(), group: GroupId(run.group()) };
         if free_from > first || first > last || last >= SLOT_COUNT {
-            return Err(WireError::SlotRange { first, last });
+            return Err(WireError::BadSlotRange { first, last });
         }
         free_from = last + 1;
         Ok(SlotRun { first, last, group })
@@ -156,12 +156,12 @@ mod tests {
             Order::Reconcile {
                 epoch: 9,
                 map: b"map",
-                lost: vec![GroupId(2)],
-                suspect: gained.clone(),
-                emptied: lost.clone(),
-                torn: vec![range(2, 5, 2)],
+                lost_groups: vec![GroupId(2)],
+                suspect_slots: gained.clone(),
+                emptied_slots: lost.clone(),
+                torn_slots: vec![range(2, 5, 2)],
             },
-            Order::BeginEpoch { epoch: 3, gained: gained.clone(), lost: lost.clone() },
+            Order::BeginEpoch { epoch: 3, gained_slots: gained.clone(), lost_slots: lost.clone() },
             Order::Adopt { epoch: 9, created: 2, owned: gained.clone(), lost: lost.clone() },
             Order::Expect { slots: gained.clone() },
             Order::Thaw { slot, freeze_index: name },
@@ -169,7 +169,7 @@ mod tests {
             Order::Serve { epoch: 3, slot, transfer: name },
             Order::RestartArrival { epoch: 3, slot, transfer_id: name },
             Order::Freeze { epoch: 3, slot },
-            Order::Drop { epoch: 3, slot, freeze: name },
+            Order::Drop { epoch: 3, slot, freeze_index: name },
             Order::MembersSettled { epoch: 3 },
             Order::Govern { command: b"join" },
             Order::Govern { command: b"" },
@@ -207,10 +207,10 @@ mod tests {
                 txn_records: b"traces".to_vec(),
             }),
             Message::TransitionWanted { group, epoch: 3 },
-            Message::Transition { epoch: 3, gained, lost: lost.clone() },
-            Message::Pull { epoch: 3, group, slot, transfer: name, next: 2, room: 5 },
+            Message::Transition { epoch: 3, gained_slots: gained, lost_slots: lost.clone() },
+            Message::Pull { epoch: 3, group, slot, transfer: name, chunk: 2, quota: 5 },
             Message::RoomWanted { epoch: 3, slot, transfer: name, bytes: 5 },
-            Message::Queued { epoch: 3, slot },
+            Message::SlotQueued { epoch: 3, slot },
             Message::DiskFull { node: NodeId(6) },
             Message::DiskHasRoom { node: NodeId(6) },
             Message::LinkBroken { node: NodeId(6), unreachable: &[] },
@@ -221,7 +221,7 @@ mod tests {
             Message::Offer { epoch: 3, group, slots: lost.clone() },
             Message::Refused { epoch: 3, slots: lost.clone() },
             Message::Taken { epoch: 3, slots: lost },
-            Message::Progress { group, epoch: 3, members_epoch: 2, arriving: 1, leaving: 4 },
+            Message::Progress { group, epoch: 3, members_epoch: 2, incoming: 1, outgoing: 4 },
             Message::DoneByHand { command: b"members" },
         ];
         for message in messages {
@@ -243,7 +243,7 @@ mod tests {
             let frame = AlignedBuf::copy_of(&frame);
             let frame = scan_trusted(&frame).expect("of our own encoding");
             let read = parse_message(&frame).map(|_| ());
-            assert!(matches!(read, Err(WireError::SlotRange { .. })), "{read:?}");
+            assert!(matches!(read, Err(WireError::BadSlotRange { .. })), "{read:?}");
         }
     }
 }

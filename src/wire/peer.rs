@@ -11,7 +11,7 @@ mod room;
 pub use batch_builder::{AppendHead, PeerBatchBuilder};
 pub use batch_view::{Messages, PeerBatchView, parse_peer_batch};
 pub use packed::Entries;
-pub use room::{MemoryMessage, MemoryOffer, Reserve, Verdict};
+pub use room::{MemoryMessage, MemoryOffer, ReservationStatus, Reserve};
 
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
@@ -34,8 +34,8 @@ pub struct PeerClock {
     /// The group's log time, if the sender has tracked it without a gap.
     pub log_time: Option<WallTime>,
     /// The sender's wall clock.
-    pub wall: WallTime,
-    /// The sender's monotonic clock, sampled together with `wall`.
+    pub wall_time: WallTime,
+    /// The sender's monotonic clock, sampled together with `wall_time`.
     pub clock: Time,
 }
 
@@ -240,7 +240,7 @@ pub enum PeerBody<'a> {
         /// The answer, as JSON.
         body: &'a [u8],
     },
-    /// Members of a group compare their states.
+    /// A message with which a group's replicas compare the hashes of their state machines.
     State(HashMessage),
     /// Members of a group reserve memory for it.
     Room(MemoryMessage<'a>),
@@ -313,11 +313,11 @@ pub enum HashMessage {
 /// A node's versions of the table of ACL users, and perhaps the table itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UsersMessage<'a> {
-    /// The newest version that the sender has.
+    /// The newest version of the ACL user table that the sender has.
     pub held: u64,
-    /// The version that all the sender's cores enforce.
+    /// The version of the ACL user table that all the sender's cores enforce.
     pub applied: u64,
-    /// The version on the sender's disk.
+    /// The version of the ACL user table on the sender's disk.
     pub stored: u64,
     /// Whether the receiver must respond, including its table if that is newer.
     pub asks: bool,
@@ -329,7 +329,7 @@ pub struct UsersMessage<'a> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     /// The newest version that the sender's release supports, or its configured maximum.
-    pub knows: ClusterVersion,
+    pub newest: ClusterVersion,
     /// The highest version that the sender knows to be in force.
     pub in_force: ClusterVersion,
 }

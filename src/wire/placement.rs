@@ -61,11 +61,11 @@ pub fn decode_map(bytes: &[u8]) -> Result<ShardMap, MapBytesError> {
 fn encode_map_parts(map: &Map) -> Vec<u8> {
     let mut body = Body::new();
     let root = build_map(map, &mut body);
-    finish(body, root)
+    finish_body(body, root)
 }
 
 fn decode_map_parts(bytes: &[u8]) -> Result<Map, WireError> {
-    parse_map(&verified_root::<schema::Map<'_>>(&aligned(bytes))?)
+    parse_map(&verified_root::<schema::Map<'_>>(&aligned_copy(bytes))?)
 }
 
 fn build_map(map: &Map, body: &mut Body) -> WIPOffset<schema::Map<'static>> {
@@ -109,7 +109,7 @@ fn build_handover(handover: &Handover, body: &mut Body) -> WIPOffset<schema::Han
     schema::Handover::create(body, &schema::HandoverArgs { epoch: handover.epoch, slots })
 }
 
-fn parse_handovers(all: Tables<'_, schema::Handover<'_>>) -> Result<Vec<Handover>, WireError> {
+fn parse_handovers(all: TableVector<'_, schema::Handover<'_>>) -> Result<Vec<Handover>, WireError> {
     check_count("epochs", all.map_or(0, |all| all.len()), EPOCHS_MAX)?;
     let handover = |it: schema::Handover<'_>| {
         Ok(Handover { epoch: it.epoch(), ranges: parse_ranges(Some(it.slots()))? })
@@ -120,15 +120,15 @@ fn parse_handovers(all: Tables<'_, schema::Handover<'_>>) -> Result<Vec<Handover
 type Body = FlatBufferBuilder<'static>;
 type VectorOffset<T> = WIPOffset<Vector<'static, T>>;
 type TablesOffset<T> = VectorOffset<ForwardsUOffset<T>>;
-type Tables<'a, T> = Option<Vector<'a, ForwardsUOffset<T>>>;
+type TableVector<'a, T> = Option<Vector<'a, ForwardsUOffset<T>>>;
 
-fn finish<T>(mut body: Body, root: WIPOffset<T>) -> Vec<u8> {
+fn finish_body<T>(mut body: Body, root: WIPOffset<T>) -> Vec<u8> {
     body.finish_minimal(root);
     body.finished_data().to_vec()
 }
 
 /// Copies `bytes` into an eight-byte aligned buffer, so that integers can be read in place.
-fn aligned(bytes: &[u8]) -> AlignedBuf {
+fn aligned_copy(bytes: &[u8]) -> AlignedBuf {
     AlignedBuf::copy_of(bytes)
 }
 
@@ -186,7 +186,7 @@ fn build_nodes(nodes: &[Node], body: &mut Body) -> TablesOffset<schema::Node<'st
     body.create_vector(&nodes)
 }
 
-fn parse_nodes(nodes: Tables<'_, schema::Node<'_>>) -> Result<Vec<Node>, WireError> {
+fn parse_nodes(nodes: TableVector<'_, schema::Node<'_>>) -> Result<Vec<Node>, WireError> {
     check_count("nodes", nodes.map_or(0, |nodes| nodes.len()), NODES_MAX)?;
     nodes.into_iter().flatten().map(|node| parse_node(&node)).collect()
 }
@@ -196,7 +196,7 @@ fn build_groups(groups: &[Group], body: &mut Body) -> TablesOffset<schema::Group
     body.create_vector(&groups)
 }
 
-fn parse_groups(groups: Tables<'_, schema::Group<'_>>) -> Result<Vec<Group>, WireError> {
+fn parse_groups(groups: TableVector<'_, schema::Group<'_>>) -> Result<Vec<Group>, WireError> {
     check_count("groups", groups.map_or(0, |groups| groups.len()), SLOTS_MAX)?;
     groups.into_iter().flatten().map(|group| parse_group(&group)).collect()
 }

@@ -57,16 +57,16 @@ impl Notifications {
     }
 
     /// Whether the event class with this ASCII letter is enabled.
-    pub const fn has(&self, letter: u8) -> bool {
+    pub const fn has_class(&self, letter: u8) -> bool {
         self.classes >> letter & 1 == 1
     }
 }
 
 /// A summary of a core's subscriptions: one bit for all patterns, and one for each hash of a channel's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Interest(pub [u8; Interest::BYTES]);
+pub struct ChannelFilter(pub [u8; ChannelFilter::BYTES]);
 
-impl Interest {
+impl ChannelFilter {
     /// The filter's size. With a hundred subscribed channels, one in forty other messages is a false positive.
     pub const BYTES: usize = 512;
     /// Matches no message.
@@ -111,7 +111,7 @@ pub enum Request<'a> {
     /// Execute a forwarded command, such as `CLIENT KILL`. The fields are its sender's client ID and its RESP bytes.
     Command(u64, &'a [u8]),
     /// For the brokers of one node: from now on, this core needs only the messages that match this filter.
-    SetFilter(CoreId, &'a [u8; Interest::BYTES]),
+    SetFilter(CoreId, &'a [u8; ChannelFilter::BYTES]),
 }
 
 /// Encoded requests, known to be well-formed.
@@ -126,7 +126,7 @@ pub struct Batch {
 pub struct Answer {
     /// The number of receivers or subscribers.
     pub count: u32,
-    /// The result of [`Request::List`], or the lines of [`Request::Clients`].
+    /// The channel names for [`Request::List`], or the output of a forwarded command such as `CLIENT LIST`.
     pub names: BTreeSet<Vec<u8>>,
     /// Whether names were omitted because they exceed [`NAMES_BYTES_MAX`].
     pub is_partial: bool,
@@ -164,20 +164,20 @@ pub enum Audience {
 /// A message from a gateway to its core's broker.
 #[derive(Debug)]
 pub enum ToBroker {
-    /// Requests, under a ticket that comes back with their outcome.
+    /// Sends a batch of requests to these nodes' gateways. The number is a ticket, which the response echoes.
     Submit(u64, Audience, Batch),
-    /// The answers to [`ToGateway::Serve`].
-    Served(BatchId, Vec<Answer>),
+    /// The answers to [`ToGateway::ServeBatch`].
+    BatchServed(BatchId, Vec<Answer>),
 }
 
 /// A message from a broker to its core's gateway.
 #[derive(Debug)]
 pub enum ToGateway {
     /// Requests for the gateway to serve. No more follow until they are answered.
-    Serve(BatchId, Batch),
-    /// The sums of all answers for this ticket, one for each request.
-    Done(u64, Vec<Answer>),
-    /// Nothing was done for this ticket: the cluster version is too old.
+    ServeBatch(BatchId, Batch),
+    /// The result of the batch with this ticket: for each request, the merged responses of all gateways.
+    BatchDone(u64, Vec<Answer>),
+    /// The batch with this ticket was not executed, because the cluster version is too old.
     Refused(u64),
 }
 
@@ -185,7 +185,7 @@ impl ToGateway {
     /// The answer of a core that has no gateway.
     pub const fn empty_response(&self) -> Option<ToBroker> {
         match self {
-            Self::Serve(id, _) => Some(ToBroker::Served(*id, Vec::new())),
+            Self::ServeBatch(id, _) => Some(ToBroker::BatchServed(*id, Vec::new())),
             _ => None,
         }
     }
@@ -401,7 +401,7 @@ fn unknown_tag(what: &str, tag: u8) -> WireError {
 mod tests {
     use super::*;
 
-    const ID: BatchId = BatchId { run_id: 1, number: 2 };
+    const BATCH_ID: BatchId = BatchId { run_id: 1, number: 2 };
 
     #[test]
     fn requests_round_trip_unless_truncated() {
@@ -415,13 +415,13 @@ mod tests {
                 to_all_nodes: true,
             }),
             Request::MessagesLost(Micros(4)),
-            Request::Begin(ID, Kind::Channel, b"news", 5 << 20),
-            Request::Chunk(ID, 1 << 20, b"bytes"),
+            Request::Begin(BATCH_ID, Kind::Channel, b"news", 5 << 20),
+            Request::Chunk(BATCH_ID, 1 << 20, b"bytes"),
             Request::Command(5, b"command"),
-            Request::SetFilter(CoreId(300), &Interest::ALL.0),
+            Request::SetFilter(CoreId(300), &ChannelFilter::ALL.0),
         ] {
             assert!(Batch::from(request).requests().eq([request]));
-            let packet = Packet::Batch(ID, request.into());
+            let packet = Packet::Batch(BATCH_ID, request.into());
             let bytes = packet.encode();
             assert_eq!(Packet::parse(&bytes), Ok(packet));
             assert!((18..bytes.len()).all(|length| Packet::parse(&bytes[..length]).is_err()));
@@ -432,8 +432,10 @@ mod tests {
     fn an_acknowledgement_says_which_names_did_not_fit() {
         let answer = |size| Answer { count: 7, names: [vec![0; size]].into(), is_partial: false };
         let half = || answer(NAMES_BYTES_MAX / 2);
-        let bytes = Packet::Ack(ID, vec![half(), half(), answer(1)]).encode();
+        let bytes = Packet::Ack(BATCH_ID, vec![half(), half(), answer(1)]).encode();
         let partial = Answer { count: 7, is_partial: true, ..Answer::default() };
-        assert!(Packet::parse(&bytes) == Ok(Packet::Ack(ID, vec![half(), partial, answer(1)])));
+        assert!(
+            Packet::parse(&bytes) == Ok(Packet::Ack(BATCH_ID, vec![half(), partial, answer(1)]))
+        );
     }
 }

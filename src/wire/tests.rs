@@ -1,6 +1,6 @@
 //! Runs valid and corrupted frames of every kind through every parser.
 
-use crate::peer::{MemoryMessage, MemoryOffer, Reserve, Verdict};
+use crate::peer::{MemoryMessage, MemoryOffer, ReservationStatus, Reserve};
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{
     AlignedBuf, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
@@ -13,7 +13,7 @@ use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
     RequestBuilder, Status,
 };
-use super::frame::{Frame, FrameKind, Scan, scan};
+use super::frame::{Frame, FrameKind, Scanned, scan};
 use super::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping, Replaced,
 };
@@ -23,16 +23,14 @@ use super::peer::{
     AppendHead, HashMessage, PeerBatchBuilder, PeerBody, PeerEntry, PeerRefusal, parse_peer_batch,
 };
 
-/// The one frame in `buffer`.
 pub(super) fn sole_frame(buffer: &AlignedBuf) -> Frame<'_> {
-    let Ok(Scan::Frame(frame)) = scan(buffer, PEER_FRAME_BODY_MAX) else {
+    let Ok(Scanned::Frame(frame)) = scan(buffer, PEER_FRAME_BODY_MAX) else {
         panic!("no frame in {buffer:?}")
     };
     assert_eq!(frame.bytes.len(), buffer.len(), "one frame only");
     frame
 }
 
-/// Returns the bytes that `encode` appends, in an aligned buffer.
 pub(super) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> AlignedBuf {
     let mut out = Vec::new();
     encode(&mut out);
@@ -65,17 +63,17 @@ pub(super) fn sample_map() -> ClusterView {
 
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last_index, last_term) = (Index(8), Term(3));
-    let ask = Reserve { number: 1, size: 2, least: 3, needed: 4, wanted: 5, ..Reserve::default() };
+    let ask = Reserve { number: 1, size: 2, least: 3, needed: 4, desired: 5, ..Reserve::default() };
     let offer =
         |verdict| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, verdict, memory: 3 });
     vec![
         PeerBody::Room(MemoryMessage::Ask(ask)),
         PeerBody::Room(MemoryMessage::Ask(Reserve { fence: Some(last_index), ..ask })),
-        PeerBody::Room(MemoryMessage::Ask(Reserve { spares_keys: true, ..ask })),
-        PeerBody::Room(offer(Verdict::Enough)),
-        PeerBody::Room(offer(Verdict::Pending)),
-        PeerBody::Room(offer(Verdict::Exhausted)),
-        PeerBody::Room(offer(Verdict::Evicting)),
+        PeerBody::Room(MemoryMessage::Ask(Reserve { no_eviction: true, ..ask })),
+        PeerBody::Room(offer(ReservationStatus::Enough)),
+        PeerBody::Room(offer(ReservationStatus::Pending)),
+        PeerBody::Room(offer(ReservationStatus::Exhausted)),
+        PeerBody::Room(offer(ReservationStatus::Evicting)),
         PeerBody::Room(MemoryMessage::Reclaim),
         PeerBody::Room(MemoryMessage::Survey { number: 3 }),
         PeerBody::Room(MemoryMessage::Report {
@@ -229,7 +227,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         wanted_core: CoreId(3),
         smp,
         wanted_node: NodeId(2),
-        purpose: PeerPurpose::Detector,
+        purpose: PeerPurpose::FailureDetector,
         epoch: 6,
         address: Some("host:7401".to_owned()),
     };
@@ -296,29 +294,29 @@ fn sample_frames() -> Vec<AlignedBuf> {
     frames.push(sample_batch());
     frames.push(sample_packed_batch());
     let run = SlotRun { first: 2, last: 9, group: GroupId(3) };
-    let (gained, lost) = (vec![run], vec![SlotRun { first: 11, last: 11, ..run }]);
-    let order = movement::Order::BeginEpoch { epoch: 3, gained, lost };
+    let (gained_slots, lost_slots) = (vec![run], vec![SlotRun { first: 11, last: 11, ..run }]);
+    let order = movement::Order::BeginEpoch { epoch: 3, gained_slots, lost_slots };
     frames.push(encoded(|out| order.encode(out)));
     let (slot, transfer) = (Slot::default(), Index(8));
     let message = movement::Message::PieceSent { epoch: 3, slot, transfer, bytes: b"piece" };
     frames.push(encoded(|out| message.encode(out)));
     let fetch = FetchRequest { index: Index(8), bytes: 9, next_chunk: 1, slots: vec![(slot, 7)] };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
-    frames.push(encoded(|out| BackupRequest { request: 1, group, backup: 2, step }.encode(out)));
+    frames.push(encoded(|out| BackupRequest { request: 1, group, backup_id: 2, step }.encode(out)));
     // Use no sponsors (reserving nodes): they fill the rest of the body, so a truncated list would go undetected.
     frames.push(encoded(|out| encode_allowance(9, OnFull::Reject, None, std::iter::empty(), out)));
     frames
 }
 
 /// Parses `frame` and formats all its content, so that equal contents give equal text.
-fn read_all(frame: &Frame<'_>) -> Result<String, super::WireError> {
+fn describe_frame(frame: &Frame<'_>) -> Result<String, super::WireError> {
     Ok(match frame.kind {
         FrameKind::Write
         | FrameKind::Read
         | FrameKind::OpenSession
         | FrameKind::CloseSession
         | FrameKind::MapRequest => {
-            let routed = client::route(frame);
+            let routed = client::peek_route(frame);
             let request = client::parse_request(frame)?;
             assert!(routed.is_ok(), "what can be parsed can be routed");
             match request {
@@ -374,7 +372,7 @@ fn the_samples_are_of_every_kind() {
         assert!(frames.iter().any(|frame| sole_frame(frame).kind == kind), "{kind:?}");
     }
     for frame in &frames {
-        read_all(&sole_frame(frame)).expect("an honest frame");
+        describe_frame(&sole_frame(frame)).expect("an honest frame");
     }
 }
 
@@ -398,7 +396,7 @@ fn a_frame_is_incomplete_until_its_last_byte() {
         for length in 0..sample.len() {
             let part = AlignedBuf::copy_of(&sample[..length]);
             let needed = if length < 16 { 16 } else { sample.len() };
-            assert_eq!(scan(&part, PEER_FRAME_BODY_MAX), Ok(Scan::Incomplete { needed }));
+            assert_eq!(scan(&part, PEER_FRAME_BODY_MAX), Ok(Scanned::Incomplete { needed }));
         }
     }
 }
@@ -407,10 +405,10 @@ fn a_frame_is_incomplete_until_its_last_byte() {
 fn a_truncated_body_is_rejected_or_parses_identically() {
     for sample in sample_frames() {
         let whole = sole_frame(&sample);
-        let said = read_all(&whole).expect("an honest frame");
+        let said = describe_frame(&whole).expect("an honest frame");
         for length in 0..whole.body.len() {
             let cut = Frame { body: &whole.body[..length], ..whole };
-            if let Ok(read) = read_all(&cut) {
+            if let Ok(read) = describe_frame(&cut) {
                 // Only unreferenced bytes may be missing, such as the zero after a byte vector.
                 assert_eq!(read, said, "cut to {length} of {}", whole.body.len());
                 assert!(whole.body[length..].iter().all(|&byte| byte == 0));
@@ -432,7 +430,7 @@ fn a_body_of_any_content_is_read_or_refused() {
             for byte in [0, 1, 0x7f, 0x80, 0xff, honest ^ 4, honest.wrapping_add(8), random.u8(..)]
             {
                 body.as_mut_slice()[position] = byte;
-                refused += usize::from(read_all(&Frame { body: &body, ..whole }).is_err());
+                refused += usize::from(describe_frame(&Frame { body: &body, ..whole }).is_err());
             }
             body.as_mut_slice()[position] = honest;
         }
@@ -442,7 +440,7 @@ fn a_body_of_any_content_is_read_or_refused() {
                 let position = random.usize(..body.len());
                 body.as_mut_slice()[position] = random.u8(..);
             }
-            refused += usize::from(read_all(&Frame { body: &body, ..whole }).is_err());
+            refused += usize::from(describe_frame(&Frame { body: &body, ..whole }).is_err());
         }
     }
     assert!(refused > 1_000, "{refused} refused: the damage did no harm");
@@ -456,9 +454,9 @@ fn random_bytes_are_rejected() {
         let noise: Vec<u8> = (0..random.usize(..200)).map(|_| random.u8(..)).collect();
         let noise = AlignedBuf::copy_of(&noise);
         let found = scan(&noise, PEER_FRAME_BODY_MAX);
-        assert!(!matches!(found, Ok(Scan::Frame(_))), "{found:?}");
+        assert!(!matches!(found, Ok(Scanned::Frame(_))), "{found:?}");
         let whole = sole_frame(&samples[random.usize(..samples.len())]);
-        let _ = read_all(&Frame { body: &noise, ..whole });
+        let _ = describe_frame(&Frame { body: &noise, ..whole });
     }
 }
 

@@ -60,7 +60,7 @@ fn the_peer_port_takes_no_harm() {
         wanted_core: CoreId(0),
         smp: 1,
         wanted_node: NodeId(1),
-        purpose: PeerPurpose::Link,
+        purpose: PeerPurpose::ReplicaLink,
         epoch: 0,
         address: None,
     };
@@ -69,7 +69,7 @@ fn the_peer_port_takes_no_harm() {
         attack("a node of another cluster", peer_hello(&stranger)),
         attack(
             "a detector of another cluster",
-            peer_hello(&PeerHello { purpose: PeerPurpose::Detector, ..stranger.clone() }),
+            peer_hello(&PeerHello { purpose: PeerPurpose::FailureDetector, ..stranger.clone() }),
         ),
         attack("another protocol version", peer_hello(&PeerHello { protocol: 9, ..stranger })),
         attack("a client at the wrong door", client_hello(PROTOCOL_VERSION, ClusterId(0))),

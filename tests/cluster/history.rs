@@ -41,10 +41,10 @@ fn load_and_check(cluster: &mut Cluster, options: LoadOptions) -> (Report, Vec<F
         workload: Workload::Mixed,
         connections: 6,
         in_flight: 24,
-        keys: 40,
+        key_count: 40,
         duration: Micros::from_secs(600),
-        history: Some(path.clone()),
-        client: Options { operation_timeout: Micros::from_secs(60), ..Options::default() },
+        history_path: Some(path.clone()),
+        client_options: Options { operation_timeout: Micros::from_secs(60), ..Options::default() },
         ..options
     };
     let victim = cluster.busiest_leader();

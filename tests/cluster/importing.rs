@@ -193,7 +193,7 @@ fn long_keys_and_values_are_imported_and_exported_if_the_cluster_version_has_the
     let (key, value) = (vec![b'k'; 60 << 10], b"0123456".repeat(600_000));
     let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
     list.push(b"", &value);
-    file.collection(b"list", &list, None).unwrap();
+    file.write_collection(b"list", &list, None).unwrap();
     file.string(b"string", &value, Some(4_102_444_800_000)).unwrap();
     for name in [&b""[..], &key, &[&key[..], b"k"].concat()] {
         file.string(name, b"1", None).unwrap();

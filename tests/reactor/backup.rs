@@ -93,7 +93,7 @@ fn pauses_and_images_of_abandoned_backups_end_by_themselves() {
     let group = GroupId(1);
     let replica = Replica { group, node: world.cluster.leader(group).expect("settled") };
     let pin = |world: &mut World, backup| {
-        let step = BackupStep::PinSnapshot { pause: Micros(u64::MAX) };
+        let step = BackupStep::PinSnapshot { proposal_pause: Micros(u64::MAX) };
         world.exchange(&[(replica, Request::Backup(backup, step))])[0].is_ok()
     };
     assert_eq!(

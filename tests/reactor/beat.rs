@@ -17,7 +17,7 @@ fn rounds(cpu_wait: Micros, writes: bool) -> u64 {
     let (mut client, key) = Client::with_key(&mut cluster, GROUP);
     client.put(&mut cluster, &key, b"v");
     let leader = cluster.leader(GROUP).expect("it has just written");
-    cluster.reactor_mut(leader).note_cpu_wait(cpu_wait);
+    cluster.reactor_mut(leader).record_cpu_wait(cpu_wait);
     let read = read_frame(GROUP, &key);
     let (mut open, mut rounds) = (Vec::new(), 0);
     // The last request has a beat and a round trip to be answered, and no later one to wake its group. A heartbeat takes longer.

@@ -2,7 +2,7 @@
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 use sunstar::placement::META;
-use sunstar::reactor::{GroupReason, PlacementOperation};
+use sunstar::reactor::{GroupError, PlacementOperation};
 use sunstar::wire::client::encode_map_request;
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
@@ -109,7 +109,7 @@ fn a_group_is_born_while_one_node_is_down_and_not_while_two_are() {
     cluster.crash(away[1]);
     let answer = cluster.govern(leader, &JOIN).expect("answered");
     let refused = answer.expect_err("a group on both has no majority");
-    assert!(refused.reason == GroupReason::NodeDown, "{refused:?}");
+    assert!(refused.reason == GroupError::NodeDown, "{refused:?}");
     for node in &away[..2] {
         cluster.start(*node);
     }

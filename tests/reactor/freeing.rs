@@ -79,7 +79,7 @@ fn a_log_grows_as_large_as_its_state_while_the_volume_has_room() {
     let mut overwrite = |cluster: &mut Cluster, free_bytes| {
         let (before, mut segments) = (cluster.status(id).snapshots, 0);
         for key in keys.iter().cycle().take(4 * keys.len()) {
-            cluster.reactor_mut(id).note_free_space(free_bytes);
+            cluster.reactor_mut(id).record_free_space(free_bytes);
             client.put(cluster, key, &vec![7; 32_000]);
             segments = segments.max(cluster.status(id).log_segments);
         }
@@ -107,13 +107,13 @@ fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce_or_the_keys_are_g
         let mut client = Client::open(&mut cluster, 1, BUSY);
         for at in 0.. {
             let key = key_of(&cluster, BUSY, &format!("k{}-", at % 400));
-            cluster.reactor_mut(id).note_free_space(u64::MAX);
+            cluster.reactor_mut(id).record_free_space(u64::MAX);
             client.put(&mut cluster, &key, &vec![7; 32_000]);
             if at >= 400 && cluster.status(id).makes_snapshot {
                 break;
             }
         }
-        cluster.reactor_mut(id).note_free_space(if is_scarce { 0 } else { u64::MAX });
+        cluster.reactor_mut(id).record_free_space(if is_scarce { 0 } else { u64::MAX });
         let (before, began) = (cluster.status(id).snapshots, cluster.now);
         for at in 0..deletes {
             let key = key_of(&cluster, BUSY, &format!("k{at}-"));
@@ -144,7 +144,7 @@ fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
         let written = Cell::new(0);
         let mut write = |cluster: &mut Cluster| {
             for node in cluster.nodes.values_mut() {
-                node.reactor.note_free_space(u64::MAX);
+                node.reactor.record_free_space(u64::MAX);
             }
             let number = written.replace(written.get() + 1);
             client.put(cluster, &keys[number % KEYS], &value(number));
@@ -188,7 +188,7 @@ fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_em
     let keys: Vec<_> = (0..200).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
     let mut write_all = |cluster: &mut Cluster, kind, value: &[u8]| {
         for key in &keys {
-            cluster.reactor_mut(id).note_free_space(u64::MAX);
+            cluster.reactor_mut(id).record_free_space(u64::MAX);
             assert_eq!(client.write(cluster, kind, key, value).status, Status::Ok);
         }
         cluster.status(id).snapshots
@@ -198,7 +198,7 @@ fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_em
     assert!(cluster.disk(id).log.files.len() as u64 > STATE_BYTES / SEGMENT_BYTES as u64);
     write_all(&mut cluster, OperationKind::Delete, &[]);
     cluster.run_until(2_000, |cluster| {
-        cluster.reactor_mut(id).note_free_space(u64::MAX);
+        cluster.reactor_mut(id).record_free_space(u64::MAX);
         cluster.disk(id).log.files.len() <= 2 * cluster.live_segments_max + 3
     });
     cluster.restart_all();
@@ -221,7 +221,7 @@ fn a_follower_that_is_stuck_in_an_idle_group_keeps_a_bounded_log() {
         let (mut client, key) =
             (Client::open(cluster, group.0.into(), group), key_of(cluster, group, "k"));
         let lengths = (0..8 * segments).map(|_| {
-            cluster.reactor_mut(leader).note_free_space(u64::MAX);
+            cluster.reactor_mut(leader).record_free_space(u64::MAX);
             client.put(cluster, &key, &vec![7; SEGMENT_BYTES / 8]);
             cluster.status(leader).log_segments
         });

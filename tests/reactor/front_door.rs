@@ -103,18 +103,18 @@ impl Door {
     }
 
     /// A new gateway for a cluster that is running.
-    pub(crate) fn before(mut cluster: Cluster, forward: bool, newest: ClusterVersion) -> Self {
+    pub(crate) fn before(mut cluster: Cluster, proxies: bool, newest: ClusterVersion) -> Self {
         let settings = Settings {
             core: 0,
             smp: 1,
             client_address: cluster.map().nodes[0].client_address.clone(),
             listeners: Vec::new(),
-            forward,
+            proxies,
             timeout: Micros::from_secs(5),
             seed: 1,
             started_at: Time(0),
             wall_offset: 1_000_000,
-            memory: 1 << 30,
+            memory_max: 1 << 30,
             process_id: 42,
             run_id: "0".repeat(40),
             directory: "/data".to_owned(),
@@ -208,7 +208,7 @@ impl Door {
         let address: SocketAddr = "127.0.0.1:5000".parse().expect("an address");
         let connection = ConnectionId(client);
         let now = self.cluster.now;
-        self.gateway_of(connection).connected(connection, (address, address), 0, now);
+        self.gateway_of(connection).on_connect(connection, (address, address), 0, now);
         connection
     }
 
@@ -221,13 +221,13 @@ impl Door {
     /// The same, and nobody waits for the answers.
     pub(crate) fn ask(&mut self, client: ConnectionId, commands: &str) {
         let (lines, now) = (format!("{commands}\r\n"), self.cluster.now);
-        self.gateway_of(client).received(client, lines.as_bytes(), now);
+        self.gateway_of(client).on_input(client, lines.as_bytes(), now);
     }
 
     /// A client sends bytes in pieces, as a socket would bring them; what it is answered.
     pub(crate) fn exchange(&mut self, client: ConnectionId, bytes: &[u8]) -> Vec<u8> {
         for piece in bytes.chunks(256 << 10) {
-            self.gateway.received(client, piece, self.cluster.now);
+            self.gateway.on_input(client, piece, self.cluster.now);
             self.pump();
         }
         self.settle();
@@ -270,7 +270,7 @@ impl Door {
         for argument in args {
             request.extend(format!("${}\r\n{argument}\r\n", argument.len()).as_bytes());
         }
-        self.gateway.received(client, &request, self.cluster.now);
+        self.gateway.on_input(client, &request, self.cluster.now);
     }
 
     /// So many milliseconds pass.
@@ -289,7 +289,7 @@ impl Door {
         let now = self.cluster.now;
         let broken: Vec<_> = self.links.extract_if(.., |_, link| link.node == node).collect();
         for ((at, connection), _) in broken {
-            self.at(at).core_closed(connection, now);
+            self.at(at).on_native_close(connection, now);
         }
     }
 
@@ -342,7 +342,7 @@ impl Door {
             }
             if let Some(bytes) = self.cluster.replies.remove(&link.remote).filter(|_| !self.is_deaf)
             {
-                gateway.core_received(connection, &bytes, now);
+                gateway.on_native_input(connection, &bytes, now);
             }
             if self.random.u64(0..=self.delay_max) == 0 {
                 link.stalled_until = now + Micros::from_millis(self.random.u64(0..=self.delay_max));
@@ -353,9 +353,9 @@ impl Door {
                 gateway.barrier_answered(&parse_reply(&frame).expect("a reply").head);
             }
         }
-        gateway.keys_changed(self.cluster.changes.remove(&at).unwrap_or_default());
+        gateway.on_keys_changed(self.cluster.changes.remove(&at).unwrap_or_default());
         for message in self.cluster.gateways.entry(at).or_default().drain(..) {
-            gateway.on_broker(message, now);
+            gateway.on_broker_message(message, now);
         }
         gateway.end_turn();
     }
@@ -372,10 +372,10 @@ impl Door {
             match output {
                 Output::EditUsers { ticket, request } => {
                     let (author, edit) = *request;
-                    self.keepers.entry(at).or_default().editor.request(ticket, author, edit, now);
+                    self.keepers.entry(at).or_default().editor.enqueue(ticket, author, edit, now);
                 }
                 Output::ExportRdb { .. } => unreachable!("no client sends SYNC"),
-                Output::Native(Action::Connect { connection, address }) => {
+                Output::ClientIo(Action::Connect { connection, address }) => {
                     let mut nodes = self.cluster.map().nodes.iter();
                     let node = nodes.find(|node| node.client_address == address);
                     let node = node.expect("a node of the cluster").id;
@@ -384,13 +384,13 @@ impl Door {
                         let remote = ConnectionId(NATIVE + self.links_made);
                         let link = Link { node, remote, unsent: Vec::new(), stalled_until: now };
                         self.links.insert((at, connection), link);
-                        self.at(at).core_connected(connection, now);
+                        self.at(at).on_native_connect(connection, now);
                     } else {
-                        self.at(at).core_closed(connection, now);
+                        self.at(at).on_native_close(connection, now);
                     }
                 }
-                Output::Native(Action::Send { connection }) => self.send(at, connection),
-                Output::Native(Action::Close { connection }) => {
+                Output::ClientIo(Action::Send { connection }) => self.send(at, connection),
+                Output::ClientIo(Action::Close { connection }) => {
                     self.links.remove(&(at, connection));
                 }
                 Output::Send { connection, bytes } => {
@@ -403,11 +403,11 @@ impl Door {
                 }
                 Output::Close { connection } | Output::Disconnect { connection, .. } => {
                     self.closed.push(connection);
-                    self.at(at).closed(connection);
+                    self.at(at).on_close(connection);
                 }
-                Output::Pause { .. }
-                | Output::Resume { .. }
-                | Output::Memory { .. }
+                Output::PauseReading { .. }
+                | Output::ResumeReading { .. }
+                | Output::ClientMemory { .. }
                 | Output::PurgeMemory => {}
                 Output::PauseKeyRemoval { until } => {
                     self.cluster.step(at, Input::ClientsPaused { until })
@@ -434,8 +434,8 @@ impl Door {
         let Link { node, remote, stalled_until, .. } = self.links[&(at, connection)];
         let (now, lost) = (self.cluster.now, self.lost);
         let is_stalled = now < stalled_until || self.stalled.contains(&(at, node));
-        let frames = AlignedBuf::copy_of(self.at(at).core_unsent_bytes(connection));
-        self.at(at).core_sent(connection, frames.len());
+        let frames = AlignedBuf::copy_of(self.at(at).native_unsent_bytes(connection));
+        self.at(at).on_native_sent(connection, frames.len());
         self.frames.extend_from_slice(&frames);
         self.is_deaf |= contains(&frames, self.deaf_after);
         for frame in trusted_frames(&frames).filter(|frame| !contains(frame.bytes, lost)) {
@@ -451,7 +451,7 @@ impl Door {
             let (cluster, protocol) = (self.at(at).view().cluster, PROTOCOL_VERSION);
             ClientHelloReply { protocol, cluster, node, core: CoreId(0), smp: 1, refusal: None }
                 .encode(&mut reply);
-            self.at(at).core_received(connection, &reply, now);
+            self.at(at).on_native_input(connection, &reply, now);
         }
     }
 }

@@ -3,7 +3,7 @@
 use sunstar::base::{GroupId, NodeId, SlotSet};
 use sunstar::placement::META;
 use sunstar::reactor::{
-    AdminOutcome, GroupOperation, GroupPlacement, GroupReason, Input, PlacementOperation,
+    AdminOutcome, GroupError, GroupOperation, GroupPlacement, Input, PlacementOperation,
     PlacementView,
 };
 
@@ -56,7 +56,7 @@ fn any_node_can_ask_and_every_node_learns_the_new_map() {
     cluster.governed(NodeId(2), &add_node(4));
     cluster.run_until(1_000, |cluster| all_know(cluster, 2));
     let refused = cluster.govern(NodeId(1), &add_node(4)).expect("answered");
-    assert_eq!(refused.expect_err("it is so already").reason, GroupReason::NoChange);
+    assert_eq!(refused.expect_err("it is so already").reason, GroupError::NoChange);
     let history = PlacementOperation::History { last: 9 };
     let told = cluster.govern(NodeId(3), &history).expect("answered").expect("accepted");
     assert_eq!(told.history.len(), 1, "{told:?}");
@@ -65,7 +65,7 @@ fn any_node_can_ask_and_every_node_learns_the_new_map() {
     assert_eq!((old.epoch, old.nodes.len()), (1, 3));
     let never = PlacementOperation::Query { epoch: Some(3) };
     let refused = cluster.govern(NodeId(3), &never).expect("answered");
-    assert_eq!(refused.expect_err("never was").reason, GroupReason::Refused);
+    assert_eq!(refused.expect_err("never was").reason, GroupError::Refused);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn reads_that_a_lost_leader_was_to_answer_are_refused_at_once_and_changes_are_no
         }
         answer => panic!("{answer:?}"),
     });
-    assert_eq!(refused.collect::<Vec<_>>(), [1, 3].map(|it| (it, GroupReason::NoLeader)));
+    assert_eq!(refused.collect::<Vec<_>>(), [1, 3].map(|it| (it, GroupError::NoLeader)));
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_node_stays_until_every_group_has_said_that_it_is_out() {
     cluster.governed(master, &PlacementOperation::Drain { node: NodeId(7) });
     let remove = PlacementOperation::RemoveNode { node: NodeId(7) };
     let refused = cluster.govern(master, &remove).expect("answered").expect_err("it holds one");
-    assert_eq!(refused.reason, GroupReason::UnderWay, "{refused:?}");
+    assert_eq!(refused.reason, GroupError::UnderWay, "{refused:?}");
     cluster.cuts.clear();
     for id in [5, 6] {
         cluster.start(NodeId(id));
@@ -263,7 +263,7 @@ fn who_may_have_replicas_or_slots_is_told_to_give_them_away_first() {
     let refusal = |cluster: &mut Cluster, operation| {
         let answer = cluster.govern(NodeId(2), &operation).expect("answered");
         let refusal = answer.expect_err("refused");
-        assert_eq!(refusal.reason, GroupReason::Refused, "{refusal:?}");
+        assert_eq!(refusal.reason, GroupError::Refused, "{refusal:?}");
         refusal.message
     };
     let told = refusal(&mut cluster, PlacementOperation::RemoveNode { node: NodeId(1) });
@@ -389,7 +389,7 @@ fn members_that_an_administrator_chose_stay_until_the_map_says_otherwise() {
     cluster.run_until(20_000, |cluster| !cluster.holders(G1).contains(&other));
     let back = cluster.administer(other, G1, GroupOperation::Add { node: other, learner: false });
     let refusal = back.expect("answered").expect_err("it is to hold nothing");
-    assert!(refusal.reason == GroupReason::Refused, "{refusal:?}");
+    assert!(refusal.reason == GroupError::Refused, "{refusal:?}");
     let on_one = GroupOperation::Set { voters: vec![members[1]] };
     let refusal = cluster.administer(members[1], META, on_one).expect("answered");
     assert!(refusal.is_err_and(|it| it.message.contains("g0 keeps the shard map")));

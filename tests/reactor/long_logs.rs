@@ -50,11 +50,11 @@ fn a_restart_holds_little_of_its_log_and_reads_it_once_for_all_groups() {
         let keys = fill(&mut cluster, groups);
         cluster.entries_memory_max = 2 * IN_MEMORY;
         cluster.restart_all();
-        let mut left = vec![cluster.reactor(id).replay().rest];
+        let mut left = vec![cluster.reactor(id).replay_progress().rest];
         cluster.run_until(5_000, |cluster| {
             let held = cluster.brief_status(id).entries_in_memory_bytes;
             assert!(held < 3 * IN_MEMORY, "{held} bytes of {groups} groups");
-            left.push(cluster.reactor(id).replay().rest);
+            left.push(cluster.reactor(id).replay_progress().rest);
             left.last() == Some(&0)
         });
         left.dedup();

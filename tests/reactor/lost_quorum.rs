@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, NodeId, SLOT_COUNT, Slot, Time};
 use sunstar::placement::META;
-use sunstar::reactor::{GroupOperation, GroupReason, Input, PlacementOperation};
+use sunstar::reactor::{GroupError, GroupOperation, Input, PlacementOperation};
 use sunstar::wire::client::{OperationKind, Outcome, Status};
 
 use super::client::Client;
@@ -294,7 +294,7 @@ fn a_recovered_group_waits_for_one_that_is_recovered_later() {
     assert!(cluster.brief(survivor(A))[0].recovering);
     assert_eq!(read(&mut cluster, A), None);
     let refused = cluster.govern(NodeId(1), &moving_to(B)).expect("answered");
-    assert_eq!(refused.map_err(|it| it.reason).err(), Some(GroupReason::NotReady));
+    assert_eq!(refused.map_err(|it| it.reason).err(), Some(GroupError::NotReady));
     recover(&mut cluster, B);
     assert_eq!(reconciled(&mut cluster, "later").as_deref(), Some(&b"1"[..]));
     assert_eq!(servers(&cluster), [B], "the move is remembered");

@@ -1,7 +1,7 @@
 //! Replicas that come and go while clients write.
 
 use sunstar::base::{GroupId, NodeId};
-use sunstar::reactor::{GroupOperation, GroupReason};
+use sunstar::reactor::{GroupError, GroupOperation};
 use sunstar::wire::client::OperationKind;
 use sunstar_testbed::extent;
 
@@ -32,7 +32,7 @@ fn administer(cluster: &mut Cluster, node: u64, operation: &GroupOperation) {
         last = cluster.administer(NodeId(node), G1, operation.clone());
         match &last {
             Some(Ok(_)) => return,
-            Some(Err(refusal)) if refusal.reason == GroupReason::NoChange => return,
+            Some(Err(refusal)) if refusal.reason == GroupError::NoChange => return,
             _ => {}
         }
         cluster.run_rounds(20);
@@ -160,21 +160,21 @@ fn refusals_say_why() {
     cluster.crash(NodeId(6));
     let node = |node| NodeId(node);
     for (operation, reason) in [
-        (GroupOperation::Add { node: node(9), learner: false }, GroupReason::UnknownNode),
-        (GroupOperation::Add { node: node(6), learner: true }, GroupReason::NodeDown),
-        (GroupOperation::Add { node: node(1), learner: false }, GroupReason::NoChange),
-        (GroupOperation::Remove { node: node(5) }, GroupReason::NotAMember),
-        (GroupOperation::Promote { node: node(2) }, GroupReason::NotALearner),
-        (GroupOperation::Transfer { node: node(4) }, GroupReason::NotAVoter),
-        (GroupOperation::Set { voters: Vec::new() }, GroupReason::LastVoter),
-        (set(&[1, 2, 3]), GroupReason::NoChange),
+        (GroupOperation::Add { node: node(9), learner: false }, GroupError::UnknownNode),
+        (GroupOperation::Add { node: node(6), learner: true }, GroupError::NodeDown),
+        (GroupOperation::Add { node: node(1), learner: false }, GroupError::NoChange),
+        (GroupOperation::Remove { node: node(5) }, GroupError::NotAMember),
+        (GroupOperation::Promote { node: node(2) }, GroupError::NotALearner),
+        (GroupOperation::Transfer { node: node(4) }, GroupError::NotAVoter),
+        (GroupOperation::Set { voters: Vec::new() }, GroupError::LastVoter),
+        (set(&[1, 2, 3]), GroupError::NoChange),
     ] {
         let answer = cluster.administer(node(2), G1, operation.clone()).expect("answered");
         assert_eq!(answer.map_err(|refusal| refusal.reason), Err(reason), "{operation:?}");
     }
     let answer = cluster.administer(node(2), GroupId(7), GroupOperation::Members {});
     let reason = answer.expect("answered").expect_err("no such group").reason;
-    assert_eq!(reason, GroupReason::UnknownGroup);
+    assert_eq!(reason, GroupError::UnknownGroup);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use sunstar::acl::{Acl, Edit, Policy};
+use sunstar::acl::{Acl, Edit, LoginPolicy};
 use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId, Slot, UserTable};
 use sunstar::reactor::PlacementOperation;
 use sunstar::resp::acl_lookup;
@@ -87,12 +87,12 @@ fn a_script_inside_once_runs_once() {
 #[test]
 fn a_script_is_bound_by_the_rights_of_its_user() {
     let mut door = Door::new(3, true);
-    let mut guard = Acl::new(Policy::default(), Freshness::Current);
+    let mut guard = Acl::new(LoginPolicy::default(), Freshness::Current);
     let rules = with_keys(&door, "on >pw ~$a &news +@all -@keyspace");
     let edit = Edit::Set(b"u".to_vec(), rules.split(' ').map(Vec::from).collect());
     let (bytes, _) = guard.users().apply(&edit, acl_lookup, [1; 32]).expect("valid rules");
     guard.update(&UserTable { version: 1, bytes }, Freshness::Current);
-    door.gateway.set_guard(&Rc::new(guard.into()));
+    door.gateway.set_acl(&Rc::new(guard.into()));
     let eval = r#"EVAL "return redis.pcall(unpack(ARGV))" 1"#;
     let lines = format!(
         "1 AUTH u pw; MULTI; {eval} $a incr $a; {eval} $a publish news x; EXEC => +OK +OK *2 :1 :0
@@ -118,7 +118,7 @@ fn long(body: &str) -> String {
 fn load(door: &mut Door, body: &str) -> String {
     let client = door.connect(9);
     let sha = door.say(client, &format!("SCRIPT LOAD \"{}\"", long(body)))[4..].to_owned();
-    door.gateway.closed(client);
+    door.gateway.on_close(client);
     sha
 }
 

@@ -1,7 +1,7 @@
 //! A node comes back with an empty disk.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId};
-use sunstar::reactor::{GroupOperation, GroupReason};
+use sunstar::reactor::{GroupError, GroupOperation};
 use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
@@ -114,8 +114,8 @@ fn refusals_say_why() {
         answer.map_err(|refusal| refusal.reason)
     };
     let other = sunstar::base::Incarnation(77);
-    assert_eq!(reason(N3, operation(NodeId(9), other)), Err(GroupReason::UnknownNode));
-    assert_eq!(reason(N3, operation(N2, other)), Err(GroupReason::NodeUp), "it is not lost");
+    assert_eq!(reason(N3, operation(NodeId(9), other)), Err(GroupError::UnknownNode));
+    assert_eq!(reason(N3, operation(N2, other)), Err(GroupError::NodeUp), "it is not lost");
 }
 
 fn at_the_newest_version(mut cluster: Cluster) -> Cluster {
@@ -233,7 +233,7 @@ fn a_replacement_that_could_not_be_committed_is_not_begun() {
     let incarnation = sunstar::base::Incarnation(77);
     let answer =
         cluster.administer(leader, G1, GroupOperation::Replace { node: others[0], incarnation });
-    assert_eq!(answer.expect("answered").map_err(|it| it.reason), Err(GroupReason::NodeDown));
+    assert_eq!(answer.expect("answered").map_err(|it| it.reason), Err(GroupError::NodeDown));
     cluster.start(others[0]);
     client.append_times(&mut cluster, &key, 1, b"its old disk makes a majority");
 }

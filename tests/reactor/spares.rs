@@ -1,7 +1,7 @@
 //! Three nodes hold all keys, and two spares are lost. They were the majority of an idle group.
 
 use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId};
-use sunstar::reactor::{GroupOperation, GroupReason, Input, PlacementOperation, Reactor};
+use sunstar::reactor::{GroupError, GroupOperation, Input, PlacementOperation, Reactor};
 
 use super::cluster::{Cluster, G1, G2, N1};
 use super::governance::{add_node, view};
@@ -76,7 +76,8 @@ fn lost_spares_hold_up_nothing_and_delete_their_replicas_if_they_return() {
     assert_eq!(cluster.users[&SPARES[0]].1, Freshness::Unconfirmed, "they have missed a change");
     cluster.crash_each(SPARES);
     cluster.start_each(HOLDERS);
-    cluster.run_until(LONG, |it| unready(it).is_empty() && it.reactor(N1).replay().rest == 0);
+    cluster
+        .run_until(LONG, |it| unready(it).is_empty() && it.reactor(N1).replay_progress().rest == 0);
 
     drain_spares(&mut cluster);
     cluster.governed(N1, &PlacementOperation::RemoveNode { node: SPARES[1] });
@@ -97,7 +98,7 @@ fn a_group_that_has_yet_to_give_a_slot_away_is_waited_for() {
     assert_eq!((answers(&mut cluster), groups(&cluster)), (vec![], vec![1, 2]));
     assert_eq!(unready(&cluster), ["group g2 has no leader"]);
     let removal = cluster.govern(N1, &PlacementOperation::RemoveNode { node: SPARES[0] });
-    assert_eq!(removal.expect("answered").unwrap_err().reason, GroupReason::UnderWay);
+    assert_eq!(removal.expect("answered").unwrap_err().reason, GroupError::UnderWay);
 }
 
 #[test]

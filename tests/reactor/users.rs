@@ -1,7 +1,7 @@
 //! Changes of users under crashes, cuts, lost messages and full disks.
 
 use sunstar::base::{ClusterVersion, Freshness, NodeId, UserTable};
-use sunstar::reactor::{AdminAnswer, AdminOutcome, GroupReason, Input, MasterRequest};
+use sunstar::reactor::{AdminAnswer, AdminOutcome, GroupError, Input, MasterRequest};
 
 use super::cluster::{Cluster, Faults};
 
@@ -27,7 +27,7 @@ pub(super) fn change(cluster: &mut Cluster, node: NodeId, ticket: u8) {
     );
 }
 
-pub(super) fn answers(cluster: &mut Cluster) -> Vec<(u8, Result<(), GroupReason>)> {
+pub(super) fn answers(cluster: &mut Cluster) -> Vec<(u8, Result<(), GroupError>)> {
     let read = |AdminAnswer { ticket, answer }| match answer {
         AdminOutcome::Placement(answer) => {
             (ticket.try_into().expect("ours"), answer.map(drop).map_err(|it| it.reason))
@@ -130,6 +130,6 @@ fn users_wait_until_every_node_knows_them() {
     cluster.restart_all();
     cluster.run_rounds(1_000);
     change(&mut cluster, NodeId(1), 7);
-    cluster.run_until(100, |it| answers(it) == [(7, Err(GroupReason::NotReady))]);
+    cluster.run_until(100, |it| answers(it) == [(7, Err(GroupError::NotReady))]);
     assert!(all_agree(&mut cluster));
 }

@@ -1,11 +1,10 @@
 //! Clusters in which most pairs of nodes share nothing.
 
-use sunstar::sim::{NodeCosts, Shape, measure_costs};
+use sunstar::sim::{NodeCosts, Spec, measure_costs};
 
 fn ordinary_node(nodes: u16, full_mesh_nodes_max: usize) -> NodeCosts {
     let cores = vec![2; nodes.into()];
-    measure_costs(1, Shape { cores, full_mesh_nodes_max, ..Shape::small(1, nodes.into()) }, &|| 0)
-        [0]
+    measure_costs(1, Spec { cores, full_mesh_nodes_max, ..Spec::small(1, nodes.into()) }, &|| 0)[0]
 }
 
 #[test]
@@ -14,7 +13,7 @@ fn strangers_cost_an_idle_node_no_messages_or_sockets() {
     // Four neighbours and three hubs get five pings and five pongs a second.
     assert_eq!((small.idle_messages, large.idle_messages), (70, 70));
     // Each way: the detector, and at most one link for each of the two cores.
-    assert!(large.sockets <= 7 * 2 * 3, "{large:?}");
+    assert!(large.idle_sockets <= 7 * 2 * 3, "{large:?}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use sunstar::base::{ConnectionId, Micros, NodeId, Time};
 use sunstar::client::core::{Action, Core};
 use sunstar::client::{Command, Options, Outcome};
 use sunstar::raft::Lease;
-use sunstar::sim::{ClientEvent, Fault, Shape, World};
+use sunstar::sim::{ClientEvent, Fault, Spec, World};
 use sunstar_testbed::extent;
 
 /// A world with one client in it that does one thing after the other.
@@ -28,7 +28,7 @@ struct Trial {
 }
 
 impl Trial {
-    fn new(seed: u64, shape: Shape) -> Self {
+    fn new(seed: u64, shape: Spec) -> Self {
         let core = Core::new(&shape.addresses(), Options { seed, ..Options::default() });
         Self {
             world: World::new(seed, shape),
@@ -122,7 +122,7 @@ impl Trial {
 #[test]
 fn a_cluster_starts_and_serves() {
     for (nodes, cores, groups) in [(3, 1, 2), (3, 3, 4), (5, 2, 3), (1, 1, 1)] {
-        let mut shape = Shape::small(nodes, groups);
+        let mut shape = Spec::small(nodes, groups);
         shape.cores = vec![cores; nodes];
         let mut trial = Trial::new(7, shape);
         for i in 0..20 {
@@ -138,7 +138,7 @@ fn a_cluster_starts_and_serves() {
 #[test]
 fn a_run_is_the_same_every_time() {
     let hash = |seed| {
-        let mut trial = Trial::new(seed, Shape::small(3, 2));
+        let mut trial = Trial::new(seed, Spec::small(3, 2));
         (0..10).for_each(|_| trial.append("key"));
         trial.world.trace_hash()
     };
@@ -148,7 +148,7 @@ fn a_run_is_the_same_every_time() {
 
 #[test]
 fn hours_of_silence_cost_little() {
-    let mut trial = Trial::new(7, Shape::small(3, 2));
+    let mut trial = Trial::new(7, Spec::small(3, 2));
     trial.append("key");
     assert!(!trial.run_until(Micros::from_secs(600), |_| false));
     assert_eq!(trial.get("key"), b"x");
@@ -171,7 +171,7 @@ fn nodes() -> impl Iterator<Item = NodeId> {
 
 #[test]
 fn processes_die_and_everything_acknowledged_is_there() {
-    let mut trial = Trial::new(5, Shape::small(3, 2));
+    let mut trial = Trial::new(5, Spec::small(3, 2));
     for round in 0..12 {
         trial.append("key");
         let node = NodeId(round % 3 + 1);
@@ -183,13 +183,13 @@ fn processes_die_and_everything_acknowledged_is_there() {
     trial.world.heal();
     assert_eq!(trial.get("key").len(), 24);
     assert!(trial.run_until(Micros::from_secs(10), |trial| trial.world.is_steady()));
-    assert_eq!(trial.world.faults().get(Fault::Crash), 14, "the last one was still down");
+    assert_eq!(trial.world.fault_totals().get(Fault::Crash), 14, "the last one was still down");
 }
 
 #[test]
 fn a_node_that_is_cut_off_is_not_waited_for_and_comes_back() {
     for way in 0..3 {
-        let mut trial = Trial::new(5, Shape::small(3, 1));
+        let mut trial = Trial::new(5, Spec::small(3, 1));
         trial.append("key");
         for other in nodes().skip(1) {
             if way != 1 {
@@ -210,20 +210,20 @@ fn a_node_that_is_cut_off_is_not_waited_for_and_comes_back() {
 
 #[test]
 fn connections_that_break_are_made_again() {
-    let mut trial = Trial::new(5, Shape::small(3, 2));
+    let mut trial = Trial::new(5, Spec::small(3, 2));
     for round in 0..20 {
         trial.append("key");
         let (one, other) = (NodeId(round % 3 + 1), NodeId((round + 1) % 3 + 1));
         trial.world.break_connections(one, other);
     }
     assert_eq!(trial.get("key").len(), 20);
-    assert!(trial.world.faults().get(Fault::Break) >= 40);
+    assert!(trial.world.fault_totals().get(Fault::Break) >= 40);
 }
 
 /// A storm of all that a seed chooses, or of one kind, then calm. Returns faults and the hash.
-fn storm(seed: u64, only: &[Fault]) -> (sunstar::sim::Counts, u64) {
+fn storm(seed: u64, only: &[Fault]) -> (sunstar::sim::FaultCounts, u64) {
     let mut random = fastrand::Rng::with_seed(seed);
-    let mut shape = Shape::small(if seed.is_multiple_of(4) { 5 } else { 3 }, 1 + (seed % 3) as u32);
+    let mut shape = Spec::small(if seed.is_multiple_of(4) { 5 } else { 3 }, 1 + (seed % 3) as u32);
     shape.cores.iter_mut().for_each(|cores| *cores = random.u16(1..=3));
     shape.lease = seed.is_multiple_of(3).then_some(Lease { drift_percent: 10 });
     shape.lossy_links = seed % 4 == 1;
@@ -255,7 +255,7 @@ fn storm(seed: u64, only: &[Fault]) -> (sunstar::sim::Counts, u64) {
     assert!(steady, "{place}: {}", trial.world.describe());
     let held: usize = (0..7).map(|key| trial.get(&format!("key{key}")).len()).sum();
     assert!((acknowledged..=begun).contains(&held), "{place}: {acknowledged}, {held}, {begun}");
-    (trial.world.faults(), trial.world.trace_hash())
+    (trial.world.fault_totals(), trial.world.trace_hash())
 }
 
 /// `SUNSTAR_SIM_SEEDS=A..B` chooses others; with `SUNSTAR_SIM_TRACE` a seed that fails is told.
@@ -281,8 +281,9 @@ fn storms_break_no_promise() {
 #[test]
 fn power_losses_tear_writes_and_take_names() {
     let storms = (1..6).map(|seed| storm(seed, &[Fault::PowerLoss, Fault::DiskHeld]).0);
-    let lost =
-        |faults: sunstar::sim::Counts| [faults.get(Fault::SectorTorn), faults.get(Fault::NameLost)];
+    let lost = |faults: sunstar::sim::FaultCounts| {
+        [faults.get(Fault::SectorTorn), faults.get(Fault::NameLost)]
+    };
     let [sectors, names] = storms.map(lost).fold([0, 0], |a, b| [a[0] + b[0], a[1] + b[1]]);
     assert!(sectors > 10 && names > 2, "{sectors} sectors, {names} names");
 }

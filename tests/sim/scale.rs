@@ -1,25 +1,25 @@
 //! Counts what moves, repairs and restarts cost on links, disks and cores that have a speed.
 
 use sunstar::base::{Micros, NodeId};
-use sunstar::sim::{PhaseCosts, ScaleRun, Shape};
+use sunstar::sim::{PhaseCosts, ScaleRun, Spec};
 
 const VALUE_BYTES: usize = 1_000;
 
 /// A cluster spreads its keys, rests, loses a node, gains one and restarts.
 fn life(nodes: u16, cores: u16, keys: u64) -> [(&'static str, PhaseCosts); 5] {
-    let mut scale = ScaleRun::new(1, Shape::cloud(nodes, cores), keys, VALUE_BYTES);
+    let mut scale = ScaleRun::new(1, Spec::cloud(nodes, cores), keys, VALUE_BYTES);
     let shown = |phase, costs| {
         println!("{nodes} nodes with {cores} cores, {phase}: {costs:?}");
         (phase, costs)
     };
     let phases = [
         shown("spread", scale.spread_slots()),
-        shown("rest", scale.run_steady()),
+        shown("rest", scale.run_steady_load()),
         shown("lose", scale.lose_node(NodeId(5))),
         shown("gain", scale.add_node()),
         shown("restart", scale.restart()),
     ];
-    scale.verify();
+    scale.verify_history();
     phases
 }
 
@@ -38,23 +38,23 @@ fn ten_times_the_groups_cost_a_node_at_most_twelve_times_as_much() {
     for (_, spread) in [small[0], large[0]] {
         assert_eq!(spread.failed_commands, 0, "{spread:?}");
         // Each key goes to three replicas, and each slot takes a few messages and entries.
-        assert!(spread.bytes < keys * VALUE_BYTES as u64 * 7 / 2 + 16_384 * 1_100, "{spread:?}");
+        assert!(spread.traffic < keys * VALUE_BYTES as u64 * 7 / 2 + 16_384 * 1_100, "{spread:?}");
         assert!(spread.latency_max < Micros::from_millis(250), "{spread:?}");
     }
 }
 
 #[test]
 fn a_follower_of_a_nearly_full_node_needs_one_snapshot() {
-    let shape = Shape {
+    let shape = Spec {
         groups: 1,
         gathers_slots: false,
         memory_max: 32 << 20,
         segment_bytes: 2 << 20,
         live_segments_max: 2,
-        ..Shape::cloud(3, 1)
+        ..Spec::cloud(3, 1)
     };
     let mut scale = ScaleRun::new(1, shape, 1_550, 16_000);
-    let costs = scale.catch_up(NodeId(3), 8);
-    assert_eq!((costs.snapshots, costs.failed_commands), (1, 0), "{costs:?}");
-    scale.verify();
+    let costs = scale.catch_up_node(NodeId(3), 8);
+    assert_eq!((costs.snapshot_transfers, costs.failed_commands), (1, 0), "{costs:?}");
+    scale.verify_history();
 }

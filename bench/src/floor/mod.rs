@@ -238,7 +238,7 @@ impl Bench<'_> {
             in_flight: load.connections * load.depth,
             duration: Micros(micros(length)),
             rate: self.options.rate.map(NonZeroU64::get),
-            keys: self.options.keys,
+            key_count: self.options.keys,
             value_size: 16,
             ..LoadOptions::default()
         }

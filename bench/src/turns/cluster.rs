@@ -10,7 +10,7 @@ use sunstar::base::{
 use sunstar::placement::{NodeInfo, ShardMap};
 use sunstar::reactor::{Effects, Input, LocalReplies, Reactor, ReactorConfig, Recovered, Reply};
 use sunstar::wal::{SegmentId, WriteId};
-use sunstar::wire::frame::{Frame, Scan, scan};
+use sunstar::wire::frame::{Frame, Scanned, scan};
 
 use crate::error::BenchError;
 
@@ -219,7 +219,7 @@ impl Node {
             live_segments_max: usize::MAX,
             entries_memory_max,
             memory_max: 1 << 30,
-            piece_bytes: 256 << 10,
+            slot_chunk_bytes: 256 << 10,
         };
         let reactor = Reactor::new(now, config, Recovered::default());
         let reactor = reactor.expect("there is nothing to recover");
@@ -252,7 +252,7 @@ impl Node {
 pub(super) fn for_each_frame(bytes: &[u8], mut handle: impl FnMut(&Frame<'_>)) {
     let mut rest = bytes;
     while !rest.is_empty() {
-        let Ok(Scan::Frame(frame)) = scan(rest, usize::MAX) else {
+        let Ok(Scanned::Frame(frame)) = scan(rest, usize::MAX) else {
             unreachable!("what reactors and clients send is whole frames")
         };
         handle(&frame);

@@ -79,12 +79,12 @@ impl Clients {
             smp: 1,
             client_address: map.nodes[0].client_address.clone(),
             listeners: Vec::new(),
-            forward: true,
+            proxies: true,
             timeout: Micros::from_secs(4),
             seed: 1,
             started_at: Time(0),
             wall_offset: 0,
-            memory: 1 << 30,
+            memory_max: 1 << 30,
             process_id: 1,
             run_id: "0".repeat(40),
             directory: String::new(),
@@ -110,7 +110,7 @@ impl Clients {
         gateway.commit_cross_group();
         let connections = (1..=options.outstanding as u64).map(ConnectionId);
         let replies = connections.map(|connection| {
-            gateway.connected(connection, (address, address), 0, cluster.now());
+            gateway.on_connect(connection, (address, address), 0, cluster.now());
             (connection, Vec::new())
         });
         let (replies, value) = (replies.collect(), "v".repeat(options.value_size));
@@ -161,7 +161,7 @@ impl Clients {
             transport.local_replies(local.connection, local.replies, now);
         }
         for (connection, bytes) in self.unsent.drain(..) {
-            transport.gateway.received(connection, &bytes, now);
+            transport.gateway.on_input(connection, &bytes, now);
         }
         transport.gateway.end_turn();
         while let Some(output) = transport.poll(now, &NodeStats::default) {
@@ -169,9 +169,9 @@ impl Clients {
                 TransportOutput::Gateway(Output::Send { connection, bytes }) => {
                     self.replies.push((connection, bytes));
                 }
-                TransportOutput::Local(connection) => {
+                TransportOutput::ToLocalReactor(connection) => {
                     transport
-                        .lend_frames(connection, |frame| cluster.send_locally(connection, frame));
+                        .visit_frames(connection, |frame| cluster.send_locally(connection, frame));
                 }
                 TransportOutput::Dial(connection, address) => {
                     let node = cluster.map().nodes.iter().find(|it| it.client_address == address);

@@ -9,7 +9,7 @@ fn identity(incarnation: Incarnation, generation: u64, refused: &[Incarnation]) 
     MemberIdentity { node: N2, up, incarnation: Some(incarnation), generation, refused }
 }
 
-fn reason(refused: Result<Incarnation, GroupRefusal>) -> GroupReason {
+fn refusal(refused: Result<Incarnation, GroupRefusal>) -> GroupError {
     refused.expect_err("refused").reason
 }
 
@@ -17,15 +17,15 @@ fn reason(refused: Result<Incarnation, GroupRefusal>) -> GroupReason {
 fn sole_rejected_incarnation_is_chosen_and_several_need_a_name() {
     let third = Incarnation(0xC);
     assert_eq!(choose(&identity(OLD, 0, &[NEW]), None), Ok(NEW));
-    assert_eq!(reason(choose(&identity(OLD, 0, &[NEW, third]), None)), GroupReason::Invalid);
+    assert_eq!(refusal(choose(&identity(OLD, 0, &[NEW, third]), None)), GroupError::Invalid);
     assert_eq!(choose(&identity(OLD, 0, &[NEW, third]), Some(third)), Ok(third));
-    assert_eq!(reason(choose(&identity(OLD, 0, &[NEW]), Some(third))), GroupReason::Invalid);
-    assert_eq!(reason(choose(&identity(OLD, 0, &[]), None)), GroupReason::NoChange);
+    assert_eq!(refusal(choose(&identity(OLD, 0, &[NEW]), Some(third))), GroupError::Invalid);
+    assert_eq!(refusal(choose(&identity(OLD, 0, &[]), None)), GroupError::NoChange);
     assert_eq!(choose(&identity(NEW, 1, &[]), None), Ok(NEW), "an interrupted one goes on");
     assert_eq!(choose(&identity(NEW, 1, &[]), Some(NEW)), Ok(NEW));
     assert_eq!(choose(&identity(NEW, 1, &[third]), None), Ok(third), "lost once more");
     let alive = MemberIdentity { up: true, ..identity(OLD, 0, &[NEW]) };
-    assert_eq!(reason(choose(&alive, None)), GroupReason::NodeUp);
+    assert_eq!(refusal(choose(&alive, None)), GroupError::NodeUp);
     let back = MemberIdentity { refused: Vec::new(), ..alive };
     assert_eq!(choose(&back, None), Ok(OLD), "groups may have put it out");
 }

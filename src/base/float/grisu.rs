@@ -12,7 +12,7 @@ struct ExtendedFloat {
     exponent: i32,
 }
 
-/// The lowest exponent in `POWERS`, which holds every eighth power of ten and covers all doubles.
+/// The lowest exponent in `POWERS_OF_TEN`, which holds every eighth power of ten and covers all doubles.
 const POWER_MIN: i32 = -348;
 
 static POWERS_OF_TEN: [ExtendedFloat; 87] = {
@@ -45,7 +45,7 @@ const fn upper_half(number: u128) -> u64 {
 }
 
 /// Returns the decimal digits of a finite positive number, and the last digit's power of ten.
-pub(super) fn digits_of(number: f64) -> (u128, i32) {
+pub(super) fn decimal_digits(number: f64) -> (u128, i32) {
     let (exponent, neighbourhood) = rounding_interval(number);
     let (scale, power) = cached_power_of_ten(exponent);
     let [low, exact, high] = neighbourhood

@@ -57,28 +57,28 @@ impl<'a> Converter<'a> {
                 Token::Verbatim(_) | Token::Double(_) | Token::BigNumber(_) if !is_resp2 => {}
                 Token::Verbatim([_, _, _, _, text @ ..])
                 | Token::Double(text)
-                | Token::BigNumber(text) => self.replace(start).bulk(text),
-                Token::Boolean(truth) => self.replace(start).boolean(truth),
-                Token::Null => self.replace(start).null(),
-                Token::NullArray => self.replace(start).null_array(),
+                | Token::BigNumber(text) => self.begin_replacement(start).bulk(text),
+                Token::Boolean(truth) => self.begin_replacement(start).boolean(truth),
+                Token::Null => self.begin_replacement(start).null(),
+                Token::NullArray => self.begin_replacement(start).null_array(),
                 Token::Array(count) => self.convert_values(count, depth + 1)?,
                 Token::Set(count) => {
-                    self.replace(start).set(count);
+                    self.begin_replacement(start).set(count);
                     self.convert_values(count, depth + 1)?;
                 }
                 Token::NestedMap(count) if is_resp2 => {
-                    self.replace(start).array(count);
+                    self.begin_replacement(start).array(count);
                     for _ in 0..count {
-                        self.replace(self.reader.position()).array(2);
+                        self.begin_replacement(self.reader.position()).array(2);
                         self.convert_values(2, depth + 1)?;
                     }
                 }
                 Token::Map(count) | Token::NestedMap(count) => {
-                    self.replace(start).map(count);
+                    self.begin_replacement(start).map(count);
                     self.convert_values(2 * count, depth + 1)?;
                 }
                 Token::Pairs(count) => {
-                    self.replace(start).array(if is_resp2 { 2 * count } else { count });
+                    self.begin_replacement(start).array(if is_resp2 { 2 * count } else { count });
                     (0..count).try_for_each(|_| self.convert_pair(is_resp2, depth + 1))?;
                 }
                 Token::Verbatim(_) | Token::Push(_) => return Err(ReadError::Malformed(start)),
@@ -94,14 +94,14 @@ impl<'a> Converter<'a> {
             return Err(ReadError::Malformed(start));
         }
         if is_flat {
-            self.replace(start);
+            self.begin_replacement(start);
         }
         self.convert_values(2, depth)
     }
 
     /// Discards the input read since `start`, and returns the writer for its replacement.
     #[inline]
-    fn replace(&mut self, start: usize) -> &mut Writer<'a> {
+    fn begin_replacement(&mut self, start: usize) -> &mut Writer<'a> {
         if self.consumed_bytes < start {
             self.writer.encoded(&self.reply[self.consumed_bytes..start]);
         }

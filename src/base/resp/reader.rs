@@ -43,7 +43,7 @@ pub enum Token<'a> {
 impl Token<'_> {
     /// Returns the number of values nested directly in this token.
     #[inline]
-    const fn children(self) -> usize {
+    const fn child_count(self) -> usize {
         match self {
             Self::Array(count) | Self::Set(count) | Self::Push(count) | Self::Pairs(count) => count,
             Self::Map(count) | Self::NestedMap(count) => 2 * count,
@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
     pub fn value(&mut self) -> Result<&'a [u8], ReadError> {
         let (start, mut missing) = (self.position, 1_usize);
         while missing > 0 {
-            missing = (missing - 1).saturating_add(self.token()?.children());
+            missing = (missing - 1).saturating_add(self.token()?.child_count());
         }
         Ok(&self.bytes[start..self.position])
     }

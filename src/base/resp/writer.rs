@@ -70,19 +70,19 @@ impl<'a> Writer<'a> {
     /// Writes an integer.
     #[inline]
     pub fn integer(&mut self, number: i64) {
-        self.number_line(b':', number);
+        self.write_number_line(b':', number);
     }
 
     /// Writes a count as an integer.
     #[inline]
     pub fn amount(&mut self, count: usize) {
-        self.count_line(b':', count);
+        self.write_length_line(b':', count);
     }
 
     /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.count_line(b'$', bytes.len());
+        self.write_length_line(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
         self.end_line();
     }
@@ -102,9 +102,9 @@ impl<'a> Writer<'a> {
         if self.protocol == Protocol::Resp2 {
             return self.bulk(text);
         }
-        self.count_line(b'=', text.len() + 4);
+        self.write_length_line(b'=', text.len() + 4);
         self.out.extend_from_slice(&format);
-        self.line(b':', text);
+        self.write_line(b':', text);
     }
 
     /// Writes an already formatted double. RESP2 uses a bulk string.
@@ -112,7 +112,7 @@ impl<'a> Writer<'a> {
     pub fn double(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.text(text),
-            Protocol::Resp3 => self.line(b',', text.as_bytes()),
+            Protocol::Resp3 => self.write_line(b',', text.as_bytes()),
         }
     }
 
@@ -149,14 +149,14 @@ impl<'a> Writer<'a> {
     /// Writes an array header. The caller writes the elements.
     #[inline]
     pub fn array(&mut self, elements: usize) {
-        self.count_line(b'*', elements);
+        self.write_length_line(b'*', elements);
     }
 
     /// Writes a set header. The caller writes the elements.
     #[inline]
     pub fn set(&mut self, elements: usize) {
         let kind = if self.protocol == Protocol::Resp2 { b'*' } else { b'~' };
-        self.count_line(kind, elements);
+        self.write_length_line(kind, elements);
     }
 
     /// Writes a set of simple strings.
@@ -171,15 +171,15 @@ impl<'a> Writer<'a> {
     #[inline]
     pub fn map(&mut self, entries: usize) {
         match self.protocol {
-            Protocol::Resp2 => self.count_line(b'*', entries * 2),
-            Protocol::Resp3 => self.count_line(b'%', entries),
+            Protocol::Resp2 => self.write_length_line(b'*', entries * 2),
+            Protocol::Resp3 => self.write_length_line(b'%', entries),
         }
     }
 
     /// Writes the header of a push message. The caller writes the elements.
     pub fn push(&mut self, elements: usize) {
         let kind = if self.protocol == Protocol::Resp2 { b'*' } else { b'>' };
-        self.count_line(kind, elements);
+        self.write_length_line(kind, elements);
     }
 
     /// Writes a null that converts to a null array in RESP2. Only for stored replies.
@@ -192,14 +192,14 @@ impl<'a> Writer<'a> {
     #[inline]
     pub fn stored_pairs(&mut self, pairs: usize) {
         self.out.push(b'*');
-        self.count_line(b'+', pairs);
+        self.write_length_line(b'+', pairs);
     }
 
     /// Writes the header of a map that converts to an array of pairs in RESP2. Only for stored replies.
     #[inline]
     pub fn stored_nested_map(&mut self, entries: usize) {
         self.out.push(b'%');
-        self.count_line(b'+', entries);
+        self.write_length_line(b'+', entries);
     }
 
     /// Appends a reply that is already encoded in this writer's protocol.
@@ -224,20 +224,20 @@ impl<'a> Writer<'a> {
     }
 
     #[inline]
-    fn count_line(&mut self, kind: u8, count: usize) {
-        self.number_line(kind, (count as u64).cast_signed());
+    fn write_length_line(&mut self, kind: u8, count: usize) {
+        self.write_number_line(kind, (count as u64).cast_signed());
     }
 
     #[inline]
-    fn number_line(&mut self, kind: u8, number: i64) {
+    fn write_number_line(&mut self, kind: u8, number: i64) {
         match u8::try_from(number) {
             Ok(digit @ ..10) => self.out.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']),
-            _ => self.line(kind, Decimal::new(number).as_slice()),
+            _ => self.write_line(kind, Decimal::new(number).as_slice()),
         }
     }
 
     #[inline]
-    fn line(&mut self, kind: u8, text: &[u8]) {
+    fn write_line(&mut self, kind: u8, text: &[u8]) {
         self.out.push(kind);
         self.out.extend_from_slice(text);
         self.end_line();

@@ -21,7 +21,6 @@ pub enum Reply {
     Map(Vec<(Self, Self)>),
 }
 
-/// The maximum nesting depth of a reply.
 const DEPTH_MAX: usize = 16;
 
 impl Reply {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use sunstar_base::{ConnectionId, Sequence, SessionId, Time};
 use sunstar_wire::client::{
-    APART, FOLLOWS, Operation, Request, RequestBuilder, SealedRequest, parse_request,
+    FLAG_MAY_OVERTAKE, ORDERED, Operation, Request, RequestBuilder, SealedRequest, parse_request,
 };
 use sunstar_wire::frame::scan_trusted;
 
@@ -30,7 +30,6 @@ pub(super) struct StagedBatch {
 }
 
 impl StagedBatch {
-    /// Returns whether this batch is too full for a command of `size` bytes.
     pub(super) fn is_full_for(&self, size: usize, options: &Options) -> bool {
         self.atomic
             || !self.callers.is_empty()
@@ -42,10 +41,11 @@ impl StagedBatch {
         if self.callers.is_empty() {
             self.first_sequence = sequence;
         }
-        let is_apart = self.callers.last().is_some_and(|last| last.stream != caller.stream);
+        let is_apart =
+            self.callers.last().is_some_and(|last| last.order_stream != caller.order_stream);
         self.callers.push(caller);
         let Fields { kind, flags, key, value, expected, .. } = *fields;
-        let flags = flags | if is_apart { APART } else { 0 };
+        let flags = flags | if is_apart { FLAG_MAY_OVERTAKE } else { 0 };
         let operation = Operation { sequence, kind, flags, key, value, expected };
         self.builder.push_with(&operation, fields.tail_length(), |out| fields.write_tail(out));
     }
@@ -77,7 +77,6 @@ pub(super) struct Batch {
     /// The deadline of the frame's first command.
     pub(super) deadline: Time,
     pub(super) state: BatchState,
-    /// Whether the frame is an atomic batch.
     pub(super) atomic: bool,
     /// Whether the reply to an earlier attempt was lost. If so, the frame may have executed, and a rejected retry must
     /// not be reported as `Rejected`.
@@ -86,17 +85,18 @@ pub(super) struct Batch {
     pub(super) blocks_staged_writes: bool,
 }
 
-/// The send state of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchState {
     /// The frame is waiting to be sent or resent.
     Waiting,
-    /// The frame is in flight.
-    Sent { connection: ConnectionId, sent_at: Time },
+    Sent {
+        connection: ConnectionId,
+        sent_at: Time,
+    },
 }
 
 impl Batch {
-    pub(super) fn is_on(&self, link: ConnectionId) -> bool {
+    pub(super) fn sent_on(&self, link: ConnectionId) -> bool {
         matches!(self.state, BatchState::Sent { connection, .. } if connection == link)
     }
 
@@ -132,7 +132,7 @@ pub(super) fn decode_all(frame: &SealedRequest, callers: &[Caller], strays: &mut
         let Operation { kind, flags, key, value, expected, .. } = operation;
         Fields {
             kind,
-            flags: flags & !(FOLLOWS | APART),
+            flags: flags & !(ORDERED | FLAG_MAY_OVERTAKE),
             key,
             value,
             suffix: None,

@@ -11,7 +11,6 @@ use crate::api::{Applied, Completion, Effect, Evidence, Outcome};
 /// maximum.
 pub(super) const FIRST_INTERNAL_TICKET: u64 = 0xa5c3_9e00_0000_0000;
 
-/// The ticket for internal requests whose outcome is discarded.
 pub(super) const IGNORED_TICKET: u64 = FIRST_INTERNAL_TICKET;
 
 /// Returns whether `ticket` belongs to a chunked transfer or to a lock queue entry.
@@ -22,7 +21,7 @@ pub(super) const fn is_internal_ticket(ticket: u64) -> bool {
 
 /// The outcome of an internal request, such as a step of a chunked transfer.
 #[derive(Debug)]
-pub(super) struct Step {
+pub(super) struct Internal {
     pub(super) ticket: u64,
     /// The outcome, with an empty `Applied::value`; the bytes are in `value`.
     pub(super) outcome: Outcome<'static>,
@@ -34,22 +33,21 @@ pub(super) struct Step {
 
 /// A queued completion whose value is a range of a separate buffer.
 #[derive(Debug)]
-struct Row {
+struct Entry {
     ticket: u64,
     /// The outcome, with an empty `Applied::value`; `value` locates the bytes.
     outcome: Outcome<'static>,
     evidence: Evidence,
-    value: Range<usize>,
+    range: Range<usize>,
     /// Whether `value` refers to the next queued buffer instead of the previous row's buffer.
     starts_buffer: bool,
     /// Whether the value was fetched in chunks and has its buffer to itself.
     chunked: bool,
 }
 
-/// A queue of outcomes.
 #[derive(Debug, Default)]
 pub(super) struct Completions {
-    rows: VecDeque<Row>,
+    rows: VecDeque<Entry>,
     /// The reply buffers, one for each row with `starts_buffer` set.
     buffers: VecDeque<Vec<u8>>,
     /// The reply buffer that holds the values of the most recently taken completions.
@@ -58,7 +56,7 @@ pub(super) struct Completions {
     awaits_buffer: bool,
     /// The range of the most recently taken value, if it was fetched in chunks.
     long_value: Option<Range<usize>>,
-    pub(super) step_outcomes: Vec<Step>,
+    pub(super) step_outcomes: Vec<Internal>,
 }
 
 impl Completions {
@@ -69,12 +67,12 @@ impl Completions {
         ticket: u64,
         (effect, number): (Effect, i64),
         evidence: Evidence,
-        value: Range<usize>,
+        range: Range<usize>,
     ) {
-        let starts_buffer = !value.is_empty() && !std::mem::replace(&mut self.awaits_buffer, true);
+        let starts_buffer = !range.is_empty() && !std::mem::replace(&mut self.awaits_buffer, true);
         let place = evidence.place;
         let outcome = Outcome::Applied(Applied { effect, number, value: &[], place });
-        let row = Row { ticket, outcome, evidence, value, starts_buffer, chunked: false };
+        let row = Entry { ticket, outcome, evidence, range, starts_buffer, chunked: false };
         self.rows.push_back(row);
     }
 
@@ -104,11 +102,18 @@ impl Completions {
     /// Queues an outcome without a value.
     pub(super) fn fail(&mut self, ticket: u64, outcome: Outcome<'static>, evidence: Evidence) {
         if is_internal_ticket(ticket) {
-            let step = Step { ticket, outcome, evidence, value: Vec::new(), command: None };
+            let step = Internal { ticket, outcome, evidence, value: Vec::new(), command: None };
             return self.step_outcomes.push(step);
         }
         let (starts_buffer, chunked) = (false, false);
-        self.rows.push_back(Row { ticket, outcome, evidence, value: 0..0, starts_buffer, chunked });
+        self.rows.push_back(Entry {
+            ticket,
+            outcome,
+            evidence,
+            range: 0..0,
+            starts_buffer,
+            chunked,
+        });
     }
 
     /// Removes and returns the oldest completion.
@@ -118,7 +123,7 @@ impl Completions {
             self.current_buffer = Vec::new();
         }
         // Copy field by field, because moving a whole row also copies its padding in small moves that stall the CPU.
-        let Row { ticket, ref outcome, ref evidence, ref value, starts_buffer, chunked } =
+        let Entry { ticket, ref outcome, ref evidence, range: ref value, starts_buffer, chunked } =
             *self.rows.front()?;
         self.long_value = chunked.then(|| value.clone());
         if starts_buffer {

@@ -51,7 +51,7 @@ struct RedirectState {
     /// No request for the slot is sent before this time.
     resume_at: Time,
     /// The commands waiting for the pause to end, in arrival order.
-    waiting: Vec<Unrouted>,
+    paused: Vec<Unrouted>,
 }
 
 /// A `WrongSlot` reply that redirects the client to another group.
@@ -59,7 +59,6 @@ struct RedirectState {
 pub(super) struct Redirect {
     /// The channel that returned the redirect.
     pub(super) source: usize,
-    /// The channel that the redirect points to.
     pub(super) target: usize,
     /// The channel of the slot's owner in the map.
     pub(super) owner: Option<usize>,
@@ -72,11 +71,11 @@ const LOOP_RESET_PERIOD: Micros = Micros::from_millis(100);
 const REDIRECTS_MAX: u32 = 4;
 
 /// The number of pauses (about 60 ms, longer than a slot handover) after which the map's owner is retried.
-const PAUSES_MAX: u32 = 20;
+const PAUSE_COUNT_MAX: u32 = 20;
 
 /// The bounds of the first `SHORT_PAUSE_COUNT` pauses in a redirect loop.
-const PAUSE_MIN: Micros = Micros::from_millis(1);
-const PAUSE_MAX: Micros = Micros::from_millis(5);
+const REDIRECT_PAUSE_MIN: Micros = Micros::from_millis(1);
+const REDIRECT_PAUSE_MAX: Micros = Micros::from_millis(5);
 
 /// The number of pauses (over a second in total) after which a slot handover counts as stuck.
 const SHORT_PAUSE_COUNT: u32 = 400;
@@ -96,7 +95,6 @@ impl SlotRedirects {
         self.release_at.is_some()
     }
 
-    /// Returns whether requests for `slot` are paused at `now`.
     pub(super) fn is_paused(&self, slot: Slot, now: Time) -> bool {
         self.by_slot.get(&slot).is_some_and(|detour| now < detour.resume_at)
     }
@@ -118,7 +116,7 @@ impl SlotRedirects {
             redirect_count: 0,
             pauses: 0,
             resume_at: now,
-            waiting: Vec::new(),
+            paused: Vec::new(),
         });
         if detour.redirected_at + LOOP_RESET_PERIOD <= now {
             (detour.redirect_count, detour.pauses) = (0, 0);
@@ -131,8 +129,8 @@ impl SlotRedirects {
             // A lock without a queue is granted to the first request, so longer pauses would starve the oldest waiters.
             let pauses =
                 if named == source { detour.pauses.min(SHORT_PAUSE_COUNT) } else { detour.pauses };
-            detour.resume_at = now + backoff(pauses, random);
-            lasts = detour.pauses.is_multiple_of(PAUSES_MAX);
+            detour.resume_at = now + random_backoff(pauses, random);
+            lasts = detour.pauses.is_multiple_of(PAUSE_COUNT_MAX);
             named = owner.filter(|_| lasts).unwrap_or(named);
         }
         (detour.channel, detour.redirected_by, detour.redirected_at) = (named, source, now);
@@ -142,7 +140,7 @@ impl SlotRedirects {
 
     /// Removes the redirect of `slot`, so that the shard map applies again. Returns the paused commands.
     pub(super) fn remove_redirect(&mut self, slot: Slot) -> Vec<Unrouted> {
-        self.by_slot.remove(&slot).map_or_else(Vec::new, |detour| detour.waiting)
+        self.by_slot.remove(&slot).map_or_else(Vec::new, |detour| detour.paused)
     }
 
     /// Queues a command until its slot's pause ends, and returns that time.
@@ -151,7 +149,7 @@ impl SlotRedirects {
     /// If the slot is not paused.
     pub(super) fn pause_command(&mut self, slot: Slot, stray: Unrouted) -> Time {
         let detour = self.by_slot.get_mut(&slot).expect("only a detour is paused");
-        detour.waiting.push(stray);
+        detour.paused.push(stray);
         let resume_at = detour.resume_at;
         self.release_at = Some(self.release_at.map_or(resume_at, |at| at.min(resume_at)));
         resume_at
@@ -164,12 +162,12 @@ impl SlotRedirects {
             // Drop idle entries that were caused by locks, because no new shard map will arrive to clear them.
             self.by_slot.retain(|_, it| {
                 !(it.matches_shard_map
-                    && it.waiting.is_empty()
+                    && it.paused.is_empty()
                     && it.redirected_at + LOOP_RESET_PERIOD <= now)
             });
-            for detour in self.by_slot.values_mut().filter(|detour| !detour.waiting.is_empty()) {
+            for detour in self.by_slot.values_mut().filter(|detour| !detour.paused.is_empty()) {
                 if detour.resume_at <= now {
-                    strays.append(&mut detour.waiting);
+                    strays.append(&mut detour.paused);
                 } else {
                     let next =
                         self.release_at.map_or(detour.resume_at, |at| at.min(detour.resume_at));
@@ -183,13 +181,13 @@ impl SlotRedirects {
     /// Discards all redirects when a newer shard map arrives. Returns the paused commands.
     pub(super) fn clear(&mut self) -> Vec<Unrouted> {
         self.release_at = None;
-        std::mem::take(&mut self.by_slot).into_values().flat_map(|detour| detour.waiting).collect()
+        std::mem::take(&mut self.by_slot).into_values().flat_map(|detour| detour.paused).collect()
     }
 
     /// Moves the paused commands that have timed out into `late`. Returns the earliest remaining deadline.
     pub(super) fn expire(&mut self, now: Time, late: &mut Vec<Unrouted>) -> Option<Time> {
         self.release_at?;
-        let waiting = self.by_slot.values_mut().map(|detour| &mut detour.waiting);
+        let waiting = self.by_slot.values_mut().map(|detour| &mut detour.paused);
         waiting.filter_map(|waiting| take_expired(waiting, now, late)).min()
     }
 }
@@ -205,11 +203,12 @@ pub(super) fn take_expired(
 }
 
 /// Returns a random back-off. Its upper bound grows by a millisecond with each consecutive pause, but stays at
-/// `PAUSE_MAX` for the duration of a normal handover.
-fn backoff(pauses: u32, random: &mut fastrand::Rng) -> Micros {
-    let longest = PAUSE_MIN.0.saturating_mul(u64::from(pauses) + 1).min(PAUSE_MAX.0);
-    let lasting = PAUSE_MIN.0 * u64::from(pauses.saturating_sub(SHORT_PAUSE_COUNT));
-    Micros(random.u64(PAUSE_MIN.0..=(longest + lasting).min(STUCK_PAUSE_MAX.0)))
+/// `REDIRECT_PAUSE_MAX` for the duration of a normal handover.
+fn random_backoff(pauses: u32, random: &mut fastrand::Rng) -> Micros {
+    let longest =
+        REDIRECT_PAUSE_MIN.0.saturating_mul(u64::from(pauses) + 1).min(REDIRECT_PAUSE_MAX.0);
+    let lasting = REDIRECT_PAUSE_MIN.0 * u64::from(pauses.saturating_sub(SHORT_PAUSE_COUNT));
+    Micros(random.u64(REDIRECT_PAUSE_MIN.0..=(longest + lasting).min(STUCK_PAUSE_MAX.0)))
 }
 
 #[cfg(test)]
@@ -260,14 +259,14 @@ mod tests {
     #[test]
     fn pauses_grow_to_5_ms_and_in_a_persistent_loop_to_50_ms() {
         let mut random = fastrand::Rng::with_seed(1);
-        let mut longest = |pauses| (0..1_000).map(|_| backoff(pauses, &mut random).0).max();
+        let mut longest = |pauses| (0..1_000).map(|_| random_backoff(pauses, &mut random).0).max();
         for (pauses, millis) in
             [(1, 2), (2, 3), (4, 5), (5, 5), (400, 5), (410, 15), (u32::MAX, 50)]
         {
             let longest = longest(pauses).expect("of a thousand");
             assert!((millis * 990..=millis * 1_000).contains(&longest), "{pauses}: {longest}");
         }
-        let shortest = (0..1_000).map(|_| backoff(9, &mut random).0).min();
+        let shortest = (0..1_000).map(|_| random_backoff(9, &mut random).0).min();
         assert!(shortest >= Some(1_000), "{shortest:?}");
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Fields<'a> {
 
 impl<'a> Command<'a> {
     /// Returns the wire fields. `number` is scratch space for encoding an increment or a slot number.
-    pub(crate) fn fields(self, number: &'a mut [u8; 8]) -> Fields<'a> {
+    pub(crate) fn to_wire(self, number: &'a mut [u8; 8]) -> Fields<'a> {
         let plain = |kind, key, value| {
             let reads = kind == OperationKind::Get;
             Fields { kind, flags: 0, key, value, suffix: None, expected: &[], is_read: reads }
@@ -97,14 +97,13 @@ impl<'a> Command<'a> {
 impl<'a> Fields<'a> {
     /// Attaches the maximum string length, if one is set, to a `Call` operation.
     #[inline]
-    pub(super) fn with_limit(self, string_max: Option<&'a [u8; 4]>) -> Self {
+    pub(super) fn with_max_len(self, string_max: Option<&'a [u8; 4]>) -> Self {
         match string_max {
             Some(expected) if self.kind == OperationKind::Call => Self { expected, ..self },
             _ => self,
         }
     }
 
-    /// Checks the key and the value against their size limits.
     #[inline]
     pub(crate) fn check_limits(&self) -> Result<(), CommandError> {
         if self.key.len() > LONG_KEY_MAX {
@@ -156,7 +155,6 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Checks that `commands` form a valid atomic batch.
 pub(crate) fn check_batch(commands: &[Fields<'_>]) -> Result<(), CommandError> {
     let is_single = |command: &Fields<'_>| command.is_read() || command.kind == OperationKind::Call;
     if commands.is_empty() || commands.iter().any(is_single) {
@@ -176,7 +174,6 @@ pub(crate) fn check_batch(commands: &[Fields<'_>]) -> Result<(), CommandError> {
     Err(CommandError::BatchTooLarge { commands: commands.len(), bytes })
 }
 
-/// An owned copy of a command's wire fields.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnedWireFields {
     pub(super) kind: OperationKind,
@@ -201,7 +198,7 @@ impl OwnedWireFields {
         }
     }
 
-    pub(crate) fn fields(&self) -> Fields<'_> {
+    pub(crate) fn wire_fields(&self) -> Fields<'_> {
         let Self { kind, flags, key, value, expected, read_only } = self;
         Fields {
             kind: *kind,

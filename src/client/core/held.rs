@@ -13,14 +13,14 @@ use crate::api::collections::renewal_delay;
 use crate::api::{Applied, Effect, Evidence};
 
 /// A blocked call's ticket, and the token that the group assigned to its waiter.
-pub(super) type Key = (u64, i64);
+pub(super) type WaitId = (u64, i64);
 
 #[derive(Debug, Default)]
 pub(super) struct BlockedCalls {
-    calls: BTreeMap<Key, BlockedCall>,
+    calls: BTreeMap<WaitId, BlockedCall>,
     /// Indexes into `calls`, by waiter token and by renewal time.
     ticket_by_token: BTreeMap<i64, u64>,
-    by_renewal_time: BTreeSet<(Time, Key)>,
+    by_renewal_time: BTreeSet<(Time, WaitId)>,
     /// The tickets whose outcomes are delivered immediately instead of being deferred.
     undeferred_tickets: BTreeSet<u64>,
     /// How long a blocking command with an unknown outcome is retried past its deadline. Defaults to the command's own
@@ -40,7 +40,7 @@ impl BlockedCalls {
     /// is the call's reply, and `range` its position in the frame's values.
     pub(super) fn defer(
         &mut self,
-        key @ (ticket, token): Key,
+        key @ (ticket, token): WaitId,
         evidence: Evidence,
         notice: &[u8],
         range: Range<usize>,
@@ -59,7 +59,7 @@ impl BlockedCalls {
     }
 
     /// Completes the blocked call with `token` after the group has served it.
-    pub(super) fn serve(&mut self, token: i64, reply: &[u8], out: &mut Completions) {
+    pub(super) fn complete_served(&mut self, token: i64, reply: &[u8], out: &mut Completions) {
         if let Some(&ticket) = self.ticket_by_token.get(&token) {
             self.complete((ticket, token), Some(reply), out);
         }
@@ -92,7 +92,12 @@ impl BlockedCalls {
         self.waiter_key(ticket).map(|key| self.remove(key)).is_some()
     }
 
-    fn complete(&mut self, key @ (ticket, _): Key, served: Option<&[u8]>, out: &mut Completions) {
+    fn complete(
+        &mut self,
+        key @ (ticket, _): WaitId,
+        served: Option<&[u8]>,
+        out: &mut Completions,
+    ) {
         let BlockedCall { evidence, waiting_reply, .. } = self.remove(key);
         let (number, reply) =
             served.map_or((0, waiting_reply), |reply| (Applied::SERVED, reply.to_vec()));
@@ -100,11 +105,11 @@ impl BlockedCalls {
         out.attach_values(|| reply);
     }
 
-    fn waiter_key(&self, ticket: u64) -> Option<Key> {
+    fn waiter_key(&self, ticket: u64) -> Option<WaitId> {
         self.calls.range((ticket, i64::MIN)..=(ticket, i64::MAX)).next().map(|(&key, _)| key)
     }
 
-    fn remove(&mut self, key @ (_, token): Key) -> BlockedCall {
+    fn remove(&mut self, key @ (_, token): WaitId) -> BlockedCall {
         let call = self.calls.remove(&key).expect("it is indexed");
         self.ticket_by_token.remove(&token);
         self.by_renewal_time.remove(&(call.renew_at, key));

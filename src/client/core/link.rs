@@ -7,19 +7,15 @@ use sunstar_wire::handshake::ClientHello;
 use super::batch::Batch;
 use crate::api::Credentials;
 
-/// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// The connection fetches the shard map.
     MapFetch,
     /// The connection carries commands for all groups that this server core hosts or relays to.
     Commands(PeerCore),
 }
 
-/// The handshake state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// The driver is establishing the connection.
+pub(super) enum LinkPhase {
     Connecting,
     /// The client has sent its hello message and is waiting for the node's.
     Handshaking,
@@ -30,18 +26,16 @@ pub(super) enum Phase {
 /// How long an unused connection stays open, because leadership may return and replies may arrive late.
 pub(super) const IDLE_TIMEOUT: Micros = Micros::from_secs(1);
 
-/// The state and buffers of one connection to a node.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) purpose: Purpose,
     /// The group that the connection was opened for, sent in the hello. Zero if none.
     pub(super) group: GroupId,
-    pub(super) phase: Phase,
+    pub(super) phase: LinkPhase,
     pub(super) opened_at: Time,
     /// The deadline of the current handshake phase or map request. For a ready command connection, the time at which it
     /// is closed if unused; frames have their own deadlines.
     pub(super) deadline: Time,
-    /// The number of channels that use this connection.
     pub(super) channel_count: usize,
     pub(super) last_received_at: Time,
     /// The send time of the map request in flight on this command connection, if any.
@@ -51,8 +45,7 @@ pub(super) struct Link {
     /// The frames to send, of which the driver has already written the first `sent` bytes.
     pub(super) output: Vec<u8>,
     /// The length of the prefix of `output` that has been written.
-    pub(super) sent: usize,
-    /// Whether a `Send` action is queued for this connection.
+    pub(super) written: usize,
     pub(super) send_queued: bool,
     /// On a local connection, the command frames to send by reference instead of copying them to `output`.
     pub(super) frame_refs: Option<Vec<FrameRef>>,
@@ -61,7 +54,6 @@ pub(super) struct Link {
 /// A reference to a command frame that is sent directly from its channel's buffer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameRef {
-    /// The index of the channel that owns the frame.
     pub(super) channel: usize,
     pub(super) request_id: u64,
     /// The number of bytes in the link's `output` that precede this frame.
@@ -73,7 +65,7 @@ impl Link {
         Self {
             purpose,
             group,
-            phase: Phase::Connecting,
+            phase: LinkPhase::Connecting,
             opened_at,
             deadline,
             channel_count: 0,
@@ -81,7 +73,7 @@ impl Link {
             map_requested_at: None,
             input: AlignedBuf::new(),
             output: Vec::new(),
-            sent: 0,
+            written: 0,
             send_queued: false,
             frame_refs: None,
         }
@@ -89,7 +81,7 @@ impl Link {
 
     /// Queues the client hello on a newly established connection.
     pub(super) fn send_hello(&mut self, cluster: ClusterId, credentials: Option<&Credentials>) {
-        self.phase = Phase::Handshaking;
+        self.phase = LinkPhase::Handshaking;
         let group = self.group;
         ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
             .encode_with(credentials.map(Credentials::parts), &mut self.output);
@@ -104,7 +96,7 @@ impl Link {
             }
             home.core = core;
         }
-        self.phase = Phase::Ready;
+        self.phase = LinkPhase::Ready;
         true
     }
 
@@ -128,20 +120,27 @@ impl Link {
 
     /// Returns whether the connection is ready and used by a channel, in which case it has no deadline.
     pub(super) fn is_used(&self) -> bool {
-        self.phase == Phase::Ready && self.purpose != Purpose::MapFetch && self.channel_count > 0
+        self.phase == LinkPhase::Ready
+            && self.purpose != Purpose::MapFetch
+            && self.channel_count > 0
     }
 
     pub(super) fn unsent(&self) -> &[u8] {
-        &self.output[self.sent..]
+        &self.output[self.written..]
     }
 
     /// Discards `count` bytes of output that the driver has written.
-    pub(super) fn consume(&mut self, count: usize) {
-        self.sent += count;
-        assert!(self.sent <= self.output.len(), "{} sent of {}", self.sent, self.output.len());
-        if self.sent == self.output.len() {
+    pub(super) fn consume_output(&mut self, count: usize) {
+        self.written += count;
+        assert!(
+            self.written <= self.output.len(),
+            "{} sent of {}",
+            self.written,
+            self.output.len()
+        );
+        if self.written == self.output.len() {
             self.output.clear();
-            self.sent = 0;
+            self.written = 0;
         }
     }
 }

@@ -111,13 +111,11 @@ fn longest_argument(call: &[u8]) -> Option<Range<usize>> {
     (at == call.len()).then_some(longest)
 }
 
-/// The reply to a call that was executed.
 pub(super) struct CallReply {
     pub(super) bytes: Vec<u8>,
     /// The numeric result, as described for [`Applied`](crate::api::Applied).
     pub(super) number: i64,
     pub(super) evidence: Evidence,
-    /// Whether the reply was fetched in chunks.
     pub(super) is_chunked: bool,
 }
 
@@ -177,7 +175,6 @@ fn finish(ticket: u64, status: Status, number: i64, evidence: Evidence, to: &mut
     }
 }
 
-/// Converts a final wire status into an effect or a rejection.
 #[inline]
 pub(super) const fn status_to_result(status: Status) -> Result<Effect, Rejection> {
     match status {
@@ -205,7 +202,7 @@ pub(super) fn error_to_rejection(error: &[u8]) -> Rejection {
     match Signal::in_reply(error) {
         Some(Signal::WrongType) => Rejection::UnknownCommand,
         Some(Signal::Denied) => Rejection::Malformed,
-        // The remaining errors are size limits, or come from groups that do not support long values yet.
+        // Any other error reports a size limit, or comes from a group that does not support long values yet.
         _ => Rejection::ValueTooLarge,
     }
 }

@@ -6,17 +6,15 @@ use sunstar_wire::client::encode_map_request;
 use super::link::Purpose;
 use super::shared::Shared;
 
-/// The state and back-off of shard map fetching.
 #[derive(Debug, Default)]
 pub(super) struct MapFetch {
-    /// The seed addresses that the client was created with.
     seeds: Vec<String>,
     /// The round-robin index of the next address to try: seeds first, then the nodes in the map.
     next_address: usize,
     /// The connection of the fetch in progress, if any.
     link: Option<ConnectionId>,
     /// The number of consecutive failed fetches.
-    failures: u32,
+    failure_count: u32,
     /// No fetch starts before this time.
     resume_at: Time,
     /// The time of the last successful fetch.
@@ -42,7 +40,7 @@ impl MapFetch {
         self.seeds.len()
     }
 
-    /// Cancels any fetch in progress and schedules an immediate fetch from the first seed.
+    /// Cancels any shard map fetch in progress and schedules an immediate fetch from the first seed.
     pub(super) fn restart(&mut self, shared: &mut Shared) {
         if let Some(connection) = self.link.take() {
             shared.close(connection);
@@ -52,7 +50,7 @@ impl MapFetch {
 
     /// Resets the back-off, because a map with a newer epoch exists.
     pub(super) fn on_newer_epoch(&mut self) {
-        if std::mem::take(&mut self.repeated_fetches) > 0 && self.failures == 0 {
+        if std::mem::take(&mut self.repeated_fetches) > 0 && self.failure_count == 0 {
             self.resume_at = self.resume_at.min(self.fetched_at + FETCH_PAUSE_MIN);
         }
     }
@@ -79,7 +77,6 @@ impl MapFetch {
         self.link = Some(shared.connect(Purpose::MapFetch, GroupId::default(), address));
     }
 
-    /// Sends the map request on a connection that has become ready.
     pub(super) fn send_request(connection: ConnectionId, shared: &mut Shared) {
         let deadline = shared.now + shared.options.request_timeout;
         let request = shared.next_request_id();
@@ -92,15 +89,15 @@ impl MapFetch {
     pub(super) fn on_closed(&mut self, connection: ConnectionId, shared: &mut Shared) {
         if self.link == Some(connection) {
             self.link = None;
-            self.failures = self.failures.saturating_add(1);
-            self.resume_at = shared.now + shared.backoff(self.failures);
+            self.failure_count = self.failure_count.saturating_add(1);
+            self.resume_at = shared.now + shared.backoff(self.failure_count);
             shared.schedule_wakeup(self.resume_at);
         }
     }
 
     pub(super) fn on_fetched(&mut self, connection: ConnectionId, shared: &mut Shared) {
         self.link = None;
-        self.failures = 0;
+        self.failure_count = 0;
         let is_repeat = shared.now < self.resume_at + FETCH_PAUSE_MAX;
         self.repeated_fetches = if is_repeat { self.repeated_fetches.saturating_add(1) } else { 1 };
         self.fetched_at = shared.now;

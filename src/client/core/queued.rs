@@ -11,7 +11,7 @@ use super::stray::Unrouted;
 #[derive(Debug, Default)]
 pub(super) struct LockWaiters {
     /// The lock queue entries, keyed by the internal ticket of their requests.
-    pub(super) entries: BTreeMap<u64, Waiter>,
+    pub(super) entries: BTreeMap<u64, LockWaiter>,
     /// Indexes into `entries`: by awaited lock, by each command's stream and slot, and by wake-up token.
     by_lock: BTreeMap<(Slot, Vec<u8>), u64>,
     by_stream: BTreeMap<(u64, Slot), u64>,
@@ -21,7 +21,7 @@ pub(super) struct LockWaiters {
 }
 
 #[derive(Debug)]
-pub(super) struct Waiter {
+pub(super) struct LockWaiter {
     /// The ID under which the group knows this queue entry.
     pub(super) id: [u8; 8],
     pub(super) slot: Slot,
@@ -63,13 +63,13 @@ impl LockWaiters {
         self.by_lock.insert((slot, lock.clone()), id);
         self.entries.insert(
             id,
-            Waiter { id: name, slot, lock, commands: Vec::new(), renew_at: None, token: None },
+            LockWaiter { id: name, slot, lock, commands: Vec::new(), renew_at: None, token: None },
         );
     }
 
     pub(super) fn add_command(&mut self, id: u64, command: Unrouted) {
         let place = self.entries.get_mut(&id).expect("it is indexed");
-        self.by_stream.insert((command.caller.stream, place.slot), id);
+        self.by_stream.insert((command.caller.order_stream, place.slot), id);
         place.commands.push(command);
     }
 
@@ -80,27 +80,27 @@ impl LockWaiters {
         self.by_token.insert(token, id);
     }
 
-    /// Removes and returns the commands that have timed out.
     pub(super) fn take_expired(&mut self, now: Time) -> Vec<Unrouted> {
         let mut late = Vec::new();
-        for (&id, Waiter { slot, commands, .. }) in &mut self.entries {
+        for (&id, LockWaiter { slot, commands, .. }) in &mut self.entries {
             for command in commands.extract_if(.., |it| it.caller.deadline <= now) {
-                self.by_stream.remove(&(command.caller.stream, *slot));
+                self.by_stream.remove(&(command.caller.order_stream, *slot));
                 late.push(command);
             }
             if !late.is_empty() {
-                self.by_stream.extend(commands.iter().map(|it| ((it.caller.stream, *slot), id)));
+                self.by_stream
+                    .extend(commands.iter().map(|it| ((it.caller.order_stream, *slot), id)));
             }
         }
         late
     }
 
-    pub(super) fn remove_entry(&mut self, id: u64) -> Waiter {
+    pub(super) fn remove_entry(&mut self, id: u64) -> LockWaiter {
         let mut place = self.entries.remove(&id).expect("the caller has looked");
         self.by_lock.remove(&(place.slot, std::mem::take(&mut place.lock)));
         place.token.map(|token| self.by_token.remove(&token));
         for command in &place.commands {
-            self.by_stream.remove(&(command.caller.stream, place.slot));
+            self.by_stream.remove(&(command.caller.order_stream, place.slot));
         }
         place
     }

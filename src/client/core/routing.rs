@@ -3,10 +3,8 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Slot};
 
-/// The routing table derived from the latest shard map.
 #[derive(Debug, Default)]
 pub(super) struct Routing {
-    /// The shard map's epoch.
     pub(super) epoch: u64,
     /// Each node's address for clients.
     pub(super) addresses: VecMap<NodeId, String>,
@@ -14,7 +12,6 @@ pub(super) struct Routing {
     pub(super) ranges: Vec<SlotRoute>,
 }
 
-/// A contiguous range of slots owned by one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotRoute {
     pub(super) first_slot: u16,

@@ -13,8 +13,8 @@ use sunstar_wire::client::{SealedRequest, encode_map_request};
 use super::action::Action;
 use super::batch::{Batch, StagedBatch, decode_all};
 use super::completions::Completions;
-use super::held::{BlockedCalls, Key};
-use super::link::{IDLE_TIMEOUT, Link, Phase, Purpose};
+use super::held::{BlockedCalls, WaitId};
+use super::link::{IDLE_TIMEOUT, Link, LinkPhase, Purpose};
 use super::relay::Relay;
 use super::routing::Routing;
 use super::sources::ScriptSources;
@@ -47,7 +47,7 @@ pub(super) struct Shared {
     pub(super) links: VecMap<ConnectionId, Link>,
     /// Each node's core count (at least 1), as reported by shard maps and by the nodes.
     core_counts: VecMap<NodeId, u16>,
-    /// The shortest round trip to each node since the last connection to it was begun.
+    /// The shortest round-trip time measured to each node since the latest connection to it was opened.
     round_trip_times: VecMap<NodeId, Micros>,
     /// Connections that channels found unresponsive. The client core closes them immediately.
     pub(super) silent_links: Vec<ConnectionId>,
@@ -55,7 +55,7 @@ pub(super) struct Shared {
     pub(super) completions: Completions,
     pub(super) scripts: ScriptSources,
     /// Commands to route to a channel at the next poll.
-    pub(super) unrouted: Vec<Unrouted>,
+    pub(super) unrouted_commands: Vec<Unrouted>,
     /// Commands that were sent to a group that does not serve their slot. The client core forwards them immediately.
     pub(super) redirected: Vec<Misrouted>,
     /// The request ID for the next frame. IDs are never reused.
@@ -127,7 +127,7 @@ impl Shared {
             actions: VecDeque::new(),
             completions: Completions::default(),
             scripts: ScriptSources::default(),
-            unrouted: Vec::new(),
+            unrouted_commands: Vec::new(),
             redirected: Vec::new(),
             next_request: 1,
             blocked: BlockedCalls::default(),
@@ -205,7 +205,6 @@ impl Shared {
         self.session_owner.map_or(self.options.seed, |owner| owner.node.0.wrapping_add(owner.core))
     }
 
-    /// Returns the round-trip time to `node`, if it was ever measured.
     pub(super) fn round_trip_time(&self, node: NodeId) -> Option<Micros> {
         self.round_trip_times.get(&node).copied()
     }
@@ -265,7 +264,7 @@ impl Shared {
         let Some(link) = self.links.get_mut(&connection) else { return };
         assert!(link.channel_count > 0, "{connection} is left by a channel that does not use it");
         link.channel_count -= 1;
-        if link.channel_count == 0 && link.phase == Phase::Ready {
+        if link.channel_count == 0 && link.phase == LinkPhase::Ready {
             link.deadline = lingers_until;
             self.schedule_wakeup(lingers_until);
         }
@@ -293,7 +292,7 @@ impl Shared {
     }
 
     pub(super) fn is_ready(&self, connection: ConnectionId) -> bool {
-        self.links.get(&connection).is_some_and(|link| link.phase == Phase::Ready)
+        self.links.get(&connection).is_some_and(|link| link.phase == LinkPhase::Ready)
     }
 
     /// Returns the output buffer of `connection`, and queues a `Send` action for it.
@@ -322,7 +321,6 @@ impl Shared {
         Micros(self.random.u64(longest / 2..=longest))
     }
 
-    /// Completes every caller's command with `outcome`.
     pub(super) fn fail_all<'a>(
         &mut self,
         callers: impl Iterator<Item = (&'a Caller, Evidence)>,
@@ -338,20 +336,20 @@ impl Shared {
         let session =
             (staged.first_sequence != Sequence(0)).then(|| (SessionId::default(), Sequence(1)));
         let frame = staged.builder.seal(0, GroupId::default(), session, SealedRequest::default());
-        decode_all(&frame, &staged.callers, &mut self.unrouted);
+        decode_all(&frame, &staged.callers, &mut self.unrouted_commands);
         self.recycle_staged(staged);
     }
 
     /// Queues a frame's commands for another channel or session. The frame must be known never to execute.
     pub(super) fn reroute_batch(&mut self, batch: Batch) {
-        decode_all(&batch.frame, &batch.callers, &mut self.unrouted);
+        decode_all(&batch.frame, &batch.callers, &mut self.unrouted_commands);
         self.recycle_batch(batch.frame, batch.callers);
     }
 
     /// Defers the outcome of a blocked call, and schedules a wake-up for its renewal.
     pub(super) fn defer_outcome(
         &mut self,
-        key: Key,
+        key: WaitId,
         evidence: Evidence,
         notice: &[u8],
         range: Range<usize>,

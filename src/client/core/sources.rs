@@ -16,7 +16,6 @@ use sunstar_base::sources::{self, Name};
 
 use super::stray::Unrouted;
 
-/// The script sources needed by outstanding calls.
 #[derive(Debug, Default)]
 pub(super) struct ScriptSources {
     /// Each script's source and reference count, by script name.
@@ -33,7 +32,7 @@ impl ScriptSources {
         let mut brought = sources::read(list).filter(|(_, source)| !source.is_empty()).peekable();
         brought.peek()?;
         for (name, source) in brought {
-            self.keep(ticket, name, || source.into());
+            self.retain(ticket, name, || source.into());
         }
         let mut call = Vec::new();
         sources::write(sources::read(list).map(|(name, _)| (name, &[][..])), &mut call);
@@ -42,7 +41,7 @@ impl ScriptSources {
     }
 
     /// Keeps a script's source until the command with `ticket` has completed.
-    pub(super) fn keep(&mut self, ticket: u64, name: &Name, source: impl FnOnce() -> Arc<[u8]>) {
+    pub(super) fn retain(&mut self, ticket: u64, name: &Name, source: impl FnOnce() -> Arc<[u8]>) {
         self.by_name.entry(*name).or_insert_with(|| (source(), 0)).1 += 1;
         self.names_by_ticket
             .entry(ticket)
@@ -50,7 +49,6 @@ impl ScriptSources {
             .or_insert((*name, Vec::new()));
     }
 
-    /// Releases the script sources of a completed command.
     #[inline]
     pub(super) fn release(&mut self, ticket: u64) {
         if !self.names_by_ticket.is_empty() {

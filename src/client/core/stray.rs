@@ -26,7 +26,7 @@ pub(super) struct Caller {
     /// The submission number, which orders rerouted commands if `Options::in_order` is set. Otherwise zero.
     pub(super) submit_order: u64,
     /// The ID of an ordered command sequence. Its commands keep their order within a slot, even if one waits for a lock.
-    pub(super) stream: u64,
+    pub(super) order_stream: u64,
     /// Whether the command may only be sent directly after the previously submitted one (`machine/chains`).
     pub(super) follows_previous: bool,
     /// Whether the command is a Redis command, whose reply is RESP instead of a raw value.
@@ -67,14 +67,13 @@ impl Unrouted {
     }
 
     pub(super) fn slot(&self) -> Slot {
-        self.commands[0].fields().slot()
+        self.commands[0].wire_fields().slot()
     }
 
     pub(super) fn fields(&self) -> Vec<Fields<'_>> {
-        self.commands.iter().map(OwnedWireFields::fields).collect()
+        self.commands.iter().map(OwnedWireFields::wire_fields).collect()
     }
 
-    /// Returns the number of commands.
     pub(super) const fn len(&self) -> usize {
         self.commands.len()
     }

@@ -14,7 +14,6 @@ use crate::api::Evidence;
 /// The maximum chunk size. It limits the delay for the group's other commands to a few milliseconds.
 pub(super) const CHUNK_BYTES_MAX: usize = 512 << 10;
 
-/// All chunked transfers of a client.
 #[derive(Debug)]
 pub(super) struct Transfers {
     /// The active transfers, keyed by internal ticket and therefore oldest first.
@@ -47,7 +46,7 @@ pub(super) struct Transfer {
     pub(super) call: LongCall,
     /// Whether the call runs in a log entry, in which case a long reply is stored in the group's state.
     pub(super) is_logged: bool,
-    pub(super) phase: Phase,
+    pub(super) phase: TransferPhase,
     /// The deadline for retrying a read or waiting for memory. Each received chunk extends it.
     pub(super) deadline: Time,
     /// The writes that must execute after this transfer.
@@ -55,7 +54,7 @@ pub(super) struct Transfer {
 }
 
 #[derive(Debug)]
-pub(super) enum Phase {
+pub(super) enum TransferPhase {
     Opening,
     /// A chunk is being uploaded. Holds the number of bytes uploaded once it is acknowledged.
     Uploading(Token, usize),
@@ -88,7 +87,6 @@ impl Default for Transfers {
 }
 
 impl Transfers {
-    /// Returns the chunk size for a transfer of `bytes` bytes.
     pub(super) fn chunk_size(&self, bytes: usize) -> usize {
         (bytes / 4).clamp(self.chunk_bytes_min, CHUNK_BYTES_MAX)
     }
@@ -98,7 +96,7 @@ impl Transfers {
         let mut queued = self.fetch_queue.iter().map(|&(_, id)| (id, &self.active[&id]));
         let overdue = queued.clone().find(|(_, it)| !it.call.reads && now >= it.deadline);
         let (id, transfer) = overdue.or_else(|| queued.next())?;
-        let Phase::Queued(handle, _) = transfer.phase else { unreachable!("it is queued") };
+        let TransferPhase::Queued(handle, _) = transfer.phase else { unreachable!("it is queued") };
         Some((id, reply_length(handle)))
     }
 

@@ -7,7 +7,6 @@ use sunstar_base::{Micros, Time, WallTime};
 /// A monotonic clock that counts microseconds since its creation.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// The instant at which the clock read zero.
     origin: Instant,
 }
 

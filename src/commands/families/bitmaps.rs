@@ -36,8 +36,8 @@ fn bitfield_access(args: &[&[u8]]) -> Option<Access> {
     let mut options = args.get(2..).unwrap_or_default();
     loop {
         options = match options {
-            [name, _, _, rest @ ..] if is_any(name, &["GET"]) => rest,
-            [name, _, rest @ ..] if is_any(name, &["OVERFLOW"]) => rest,
+            [name, _, _, rest @ ..] if is_one_of(name, &["GET"]) => rest,
+            [name, _, rest @ ..] if is_one_of(name, &["OVERFLOW"]) => rest,
             _ => return options.is_empty().then_some(RO_ACCESS),
         };
     }

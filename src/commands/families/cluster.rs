@@ -6,7 +6,7 @@ family! {
     Cluster(ClusterCommand), Command::defaults("cluster", Categories::empty());
 
     ASKING("asking", 1, [FAST], Safe, "3.0.0", "Signals that a cluster client is following an -ASK redirect.")
-        { topics: Categories::CONNECTION, in_scripts: Unknown }
+        { topics: Categories::CONNECTION, in_scripts: UnknownCommand }
     CLUSTER("cluster", -2, [], Safe, "3.0.0", "A container for Redis Cluster commands.") {} [
         CLUSTER_COUNTKEYSINSLOT("cluster|countkeysinslot", 3, [STALE], Safe, "3.0.0",
             "Returns the number of keys in a hash slot.")
@@ -46,8 +46,8 @@ family! {
     ]
     READONLY("readonly", 1, [LOADING STALE FAST], Safe, "3.0.0",
         "Enables read-only queries for a connection to a Redis Cluster replica node.")
-        { topics: Categories::CONNECTION, in_scripts: Unknown }
+        { topics: Categories::CONNECTION, in_scripts: UnknownCommand }
     READWRITE("readwrite", 1, [LOADING STALE FAST], Safe, "3.0.0",
         "Enables read-write queries for a connection to a Redis Cluster replica node.")
-        { topics: Categories::CONNECTION, in_scripts: Unknown }
+        { topics: Categories::CONNECTION, in_scripts: UnknownCommand }
 }

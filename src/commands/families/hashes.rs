@@ -30,9 +30,9 @@ family! {
               unix-time-milliseconds | PERSIST] FIELDS <fields: numfields field ...>", keys: &[first(RW_ACCESS_UPDATE)],
           key_notes: Some("RW and UPDATE because it changes the TTL"), event: ByHandler, version: ClusterVersion::FIFTH }
     HINCRBY("hincrby", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Adds an integer to a field.")
-        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: Always(hash("hincrby")) }
+        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: EditOrNoop(hash("hincrby")) }
     HINCRBYFLOAT("hincrbyfloat", 4, [WRITE DENYOOM FAST], Safe, "2.6.0", "Adds a decimal to a field.")
-        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: Always(hash("hincrbyfloat")) }
+        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: EditOrNoop(hash("hincrbyfloat")) }
     HKEYS("hkeys", 2, [READONLY], Safe, "2.0.0", "Lists the fields.")
         { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
     HLEN("hlen", 2, [READONLY FAST], Safe, "2.0.0", "Counts the fields.")
@@ -40,7 +40,7 @@ family! {
     HMGET("hmget", -3, [READONLY FAST], Safe, "2.0.0", "Reads several fields.")
         { synopsis: "key field ...", keys: &[first(RO_ACCESS)] }
     HMSET("hmset", -4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes fields.")
-        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: Always(hash("hset")) }
+        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: EditOrNoop(hash("hset")) }
     HPERSIST("hpersist", -5, [WRITE FAST], Safe, "7.4.0", "Makes fields last.")
         { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RW_UPDATE)], event: ByHandler,
           version: ClusterVersion::FIFTH }
@@ -62,7 +62,7 @@ family! {
         { synopsis: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]", keys: &[first(RO_ACCESS)],
           tips: &[NONDETERMINISTIC] }
     HSET("hset", -4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes fields and counts the new ones.")
-        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: Always(hash("hset")) }
+        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: EditOrNoop(hash("hset")) }
     HSETEX("hsetex", -6, [WRITE DENYOOM FAST], Safe, "8.0.0", "Writes fields and sets their lifetime.")
         { synopsis: "key [key-condition: NX | XX] [condition: FNX | FXX] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS <fields: numfields <data: field value> ...>",

@@ -25,10 +25,10 @@ family! {
             "Returns helpful text about the different subcommands.") {}
     ]
     RANDOMKEY("randomkey", 1, [READONLY KEYSPACE SAMPLES], Safe, "1.0.0", "Returns a random key name from the database.")
-        { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE], in_scripts: Runs }
+        { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP], in_scripts: Runs }
     SCAN("scan", -2, [READONLY SAMPLES], Safe, "2.8.0", "Iterates over the key names in the database.")
         { synopsis: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
-          tips: &[NONDETERMINISTIC, SPECIAL_REQUEST, SPECIAL_RESPONSE], in_scripts: Runs }
+          tips: &[NONDETERMINISTIC, SPECIAL_REQUEST_TIP, SPECIAL_RESPONSE_TIP], in_scripts: Runs }
     WAIT("wait", 3, [], Safe, "3.0.0",
         "Blocks until the asynchronous replication of all preceding write commands sent by the connection is completed.")
         { synopsis: "numreplicas timeout", topics: Categories::CONNECTION, tips: &[ALL_SHARDS, AGG_MIN], in_scripts: Runs }

@@ -44,9 +44,9 @@ family! {
     LREM("lrem", 4, [WRITE], Safe, "1.0.0", "Removes elements by value.")
         { synopsis: "key count element", keys: &[first(RW_DELETE)], event: Edit(list("lrem")) }
     LSET("lset", 4, [WRITE DENYOOM], Safe, "1.0.0", "Replaces the element at an index.")
-        { synopsis: "key index element", keys: &[first(RW_UPDATE)], event: Always(list("lset")) }
+        { synopsis: "key index element", keys: &[first(RW_UPDATE)], event: EditOrNoop(list("lset")) }
     LTRIM("ltrim", 4, [WRITE], Safe, "1.0.0", "Keeps only a range of indexes.")
-        { synopsis: "key start stop", keys: &[first(RW_DELETE)], event: Always(list("ltrim")) }
+        { synopsis: "key start stop", keys: &[first(RW_DELETE)], event: EditOrNoop(list("ltrim")) }
     RPOP("rpop", -2, [WRITE FAST], Safe, "1.0.0", "Pops from the tail.")
         { synopsis: "key [count]", keys: &[first(RW_ACCESS_DELETE)], event: Edit(list("rpop")) }
     RPOPLPUSH("rpoplpush", 3, [WRITE DENYOOM NO_NEW_DATA], Safe, "1.2.0", "Moves one list's tail to another's head.")
@@ -60,7 +60,7 @@ family! {
 
 fn move_event(args: &[&[u8]]) -> Event {
     let side =
-        |at: usize, left, right| list(if is_any(args[at], &["LEFT"]) { left } else { right });
+        |at: usize, left, right| list(if is_one_of(args[at], &["LEFT"]) { left } else { right });
     Transfer(side(4, "lpush", "rpush"), side(3, "lpop", "rpop"))
 }
 
@@ -72,6 +72,6 @@ pub(super) fn pop_event(args: &[&[u8]]) -> Event {
         ("MIN", sorted_set("zpopmin")),
         ("MAX", sorted_set("zpopmax")),
     ];
-    let end = args.iter().rev().find_map(|word| ends.iter().find(|end| is_any(word, &[end.0])));
+    let end = args.iter().rev().find_map(|word| ends.iter().find(|end| is_one_of(word, &[end.0])));
     end.map_or(Silent, |end| Edit(end.1))
 }

@@ -3,10 +3,10 @@
 pub(super) use sunstar_base::ClusterVersion;
 
 pub(super) use crate::Event::{
-    Always, Append, ByHandler, ByOptions, Edit, Pair, Rename, Replace, Silent, Store, StoreEach,
-    Transfer,
+    Append, ByHandler, ByOptions, Edit, EditOrNoop, Pair, Rename, Replace, Silent, Store,
+    StoreEach, Transfer,
 };
-pub(super) use crate::ScriptMode::{NotAllowed, Runs, RunsAs, Unknown};
+pub(super) use crate::ScriptMode::{NotAllowed, Runs, RunsAs, UnknownCommand};
 pub(super) use crate::event::{generic, hash, list, set, sorted_set, stream, string};
 pub(super) use crate::{
     Access, Categories, ChannelArgs, Command, CommandTip, Event, Flags, Id, KeySpec, Risk, Search,
@@ -31,13 +31,13 @@ pub(super) const UNORDERED: CommandTip = CommandTip("nondeterministic_output_ord
 pub(super) const ALL_NODES: CommandTip = CommandTip("request_policy:all_nodes");
 pub(super) const ALL_SHARDS: CommandTip = CommandTip("request_policy:all_shards");
 pub(super) const MULTI_SHARD: CommandTip = CommandTip("request_policy:multi_shard");
-pub(super) const SPECIAL_REQUEST: CommandTip = CommandTip("request_policy:special");
+pub(super) const SPECIAL_REQUEST_TIP: CommandTip = CommandTip("request_policy:special");
 pub(super) const ALL_SUCCEEDED: CommandTip = CommandTip("response_policy:all_succeeded");
 pub(super) const ONE_SUCCEEDED: CommandTip = CommandTip("response_policy:one_succeeded");
 pub(super) const AGG_AND: CommandTip = CommandTip("response_policy:agg_logical_and");
 pub(super) const AGG_MIN: CommandTip = CommandTip("response_policy:agg_min");
 pub(super) const AGG_SUM: CommandTip = CommandTip("response_policy:agg_sum");
-pub(super) const SPECIAL_RESPONSE: CommandTip = CommandTip("response_policy:special");
+pub(super) const SPECIAL_RESPONSE_TIP: CommandTip = CommandTip("response_policy:special");
 
 /// Specifies that the first argument is the key.
 pub(super) const fn first(access: Access) -> KeySpec {
@@ -70,6 +70,6 @@ pub(super) const fn keys_by_search(search: Search, position: i32, access: Access
 }
 
 /// Returns whether `argument` equals one of `options`, ignoring case.
-pub(super) fn is_any(argument: &[u8], options: &[&str]) -> bool {
+pub(super) fn is_one_of(argument: &[u8], options: &[&str]) -> bool {
     options.iter().any(|option| argument.eq_ignore_ascii_case(option.as_bytes()))
 }

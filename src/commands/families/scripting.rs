@@ -38,7 +38,7 @@ family! {
             "Stores the libraries of a dump.")
             { synopsis: "serialized-value [policy: FLUSH | APPEND | REPLACE]", tips: &[ALL_SHARDS, ALL_SUCCEEDED] }
         FUNCTION_STATS("function|stats", 2, [NOSCRIPT ALLOW_BUSY], Safe, "7.0.0", "Counts libraries and functions.")
-            { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE] }
+            { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP] }
         FUNCTION_HELP("function|help", 2, [LOADING STALE], Safe, "7.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]

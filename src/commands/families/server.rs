@@ -92,26 +92,26 @@ family! {
         { synopsis: "[flush-type: ASYNC | SYNC]", topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, ALL_SUCCEEDED],
           in_scripts: Runs }
     INFO("info", -1, [LOADING STALE], Dangerous, "1.0.0", "Returns information and statistics about the server.")
-        { synopsis: "[section ...]", tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE], in_scripts: Runs }
+        { synopsis: "[section ...]", tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP], in_scripts: Runs }
     LASTSAVE("lastsave", 1, [LOADING STALE FAST], Dangerous, "1.0.0",
         "Returns the Unix timestamp of the last successful save to disk.")
         { topics: Categories::ADMIN, tips: &[NONDETERMINISTIC] }
     LATENCY("latency", -2, [], Safe, "2.8.13", "A container for latency diagnostics commands.") {} [
         LATENCY_DOCTOR("latency|doctor", 2, [ADMIN NOSCRIPT LOADING STALE UNAUDITED], Dangerous, "2.8.13",
             "Returns a human-readable latency analysis report.")
-            { tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE] }
+            { tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE_TIP] }
         LATENCY_GRAPH("latency|graph", 3, [ADMIN NOSCRIPT LOADING STALE UNAUDITED], Dangerous, "2.8.13",
             "Returns a latency graph for an event.")
-            { synopsis: "event", tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE] }
+            { synopsis: "event", tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE_TIP] }
         LATENCY_HISTOGRAM("latency|histogram", -2, [ADMIN NOSCRIPT LOADING STALE UNAUDITED], Dangerous, "7.0.0",
             "Returns the cumulative distribution of latencies of a subset or all commands.")
-            { synopsis: "[command ...]", tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE] }
+            { synopsis: "[command ...]", tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE_TIP] }
         LATENCY_HISTORY("latency|history", 3, [ADMIN NOSCRIPT LOADING STALE UNAUDITED], Dangerous, "2.8.13",
             "Returns timestamp-latency samples for an event.")
-            { synopsis: "event", tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE] }
+            { synopsis: "event", tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE_TIP] }
         LATENCY_LATEST("latency|latest", 2, [ADMIN NOSCRIPT LOADING STALE UNAUDITED], Dangerous, "2.8.13",
             "Returns the latest latency samples for all events.")
-            { tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE] }
+            { tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE_TIP] }
         LATENCY_RESET("latency|reset", -2, [ADMIN NOSCRIPT LOADING STALE], Dangerous, "2.8.13",
             "Resets the latency data for one or more events.")
             { synopsis: "[event ...]", tips: &[ALL_NODES, AGG_SUM] }
@@ -119,17 +119,17 @@ family! {
             "Returns helpful text about the different subcommands.") {}
     ]
     LOLWUT("lolwut", -1, [READONLY FAST], Safe, "5.0.0", "Displays computer art and the Redis version")
-        { synopsis: "[VERSION version]", in_scripts: Unknown }
+        { synopsis: "[VERSION version]", in_scripts: UnknownCommand }
     MEMORY("memory", -2, [], Safe, "4.0.0", "A container for memory diagnostics commands.")
         { in_scripts: RunsAs(Id::CALL_MEMORY) } [
         MEMORY_DOCTOR("memory|doctor", 2, [], Safe, "4.0.0", "Outputs a memory problems report.")
-            { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE] }
+            { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP] }
         MEMORY_MALLOC_STATS("memory|malloc-stats", 2, [], Safe, "4.0.0", "Returns the allocator statistics.")
-            { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE] }
+            { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP] }
         MEMORY_PURGE("memory|purge", 2, [], Safe, "4.0.0", "Asks the allocator to release memory.")
             { tips: &[ALL_SHARDS, ALL_SUCCEEDED] }
         MEMORY_STATS("memory|stats", 2, [], Safe, "4.0.0", "Returns details about memory usage.")
-            { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE] }
+            { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP] }
         MEMORY_USAGE("memory|usage", -3, [READONLY], Safe, "4.0.0", "Estimates the memory usage of a key.")
             { synopsis: "key [SAMPLES count]", keys: &[second(RO)] }
         MEMORY_HELP("memory|help", 2, [LOADING STALE], Safe, "4.0.0",

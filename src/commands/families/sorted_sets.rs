@@ -92,8 +92,8 @@ family! {
 }
 
 fn add_event(args: &[&[u8]]) -> Event {
-    let other = args[2..].iter().find(|word| !is_any(word, &["NX", "XX", "GT", "LT", "CH"]));
-    Edit(sorted_set(if other.is_some_and(|word| is_any(word, &["INCR"])) {
+    let other = args[2..].iter().find(|word| !is_one_of(word, &["NX", "XX", "GT", "LT", "CH"]));
+    Edit(sorted_set(if other.is_some_and(|word| is_one_of(word, &["INCR"])) {
         "zincr"
     } else {
         "zadd"

@@ -2,7 +2,6 @@
 
 use super::prelude::*;
 
-/// The cluster version that introduced consumer groups.
 const CONSUMER_GROUPS_VERSION: ClusterVersion = ClusterVersion::FIFTH;
 
 // For a write command without an `event`, the handler records the keyspace events, which depend on the data.
@@ -79,7 +78,7 @@ family! {
         { synopsis: "key end start [COUNT count]", keys: &[first(RO_ACCESS)] }
     XSETID("xsetid", -3, [WRITE DENYOOM FAST], Safe, "5.0.0", "Sets the last ID.")
         { synopsis: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
-          keys: &[first(RW_UPDATE)], event: Always(stream("xsetid")) }
+          keys: &[first(RW_UPDATE)], event: EditOrNoop(stream("xsetid")) }
     XTRIM("xtrim", -4, [WRITE], Safe, "5.0.0", "Removes the oldest entries.")
         { synopsis: "key <strategy: MAXLEN | MINID> [operator] threshold [LIMIT count] \
               [condition: KEEPREF | DELREF | ACKED]", keys: &[first(RW_DELETE)],

@@ -9,7 +9,7 @@ family! {
 
     APPEND("append", 3, [WRITE DENYOOM FAST], Safe, "2.0.0",
         "Appends a string to the value of a key. Creates the key if it doesn't exist.")
-        { synopsis: "key value", keys: &[first(RW_INSERT)], event: Always(string("append")) }
+        { synopsis: "key value", keys: &[first(RW_INSERT)], event: EditOrNoop(string("append")) }
     DECR("decr", 2, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Decrements the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.")
         { synopsis: "key", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
@@ -100,9 +100,8 @@ family! {
 const EXPIRY_OPTIONS: &[&str] = &["EX", "PX", "EXAT", "PXAT"];
 const COMPARISONS: &[&str] = &["IFEQ", "IFNE", "IFDEQ", "IFDNE"];
 
-/// Returns whether any argument from `position` on is one of `options`.
 fn has_option(args: &[&[u8]], position: usize, options: &[&str]) -> bool {
-    args.iter().skip(position).any(|word| is_any(word, options))
+    args.iter().skip(position).any(|word| is_one_of(word, options))
 }
 
 fn set_access(args: &[&[u8]]) -> Option<Access> {
@@ -117,9 +116,9 @@ fn delex_access(args: &[&[u8]]) -> Option<Access> {
 fn set_event(args: &[&[u8]]) -> Event {
     let mut words = args[3..].iter();
     while let Some(word) = words.next() {
-        if is_any(word, EXPIRY_OPTIONS) {
+        if is_one_of(word, EXPIRY_OPTIONS) {
             return Pair(string("set"), generic("expire"));
-        } else if is_any(word, COMPARISONS) {
+        } else if is_one_of(word, COMPARISONS) {
             // Skip the comparison value, which may look like an option.
             words.next();
         }

@@ -5,20 +5,20 @@ use sunstar_base::Time;
 
 use crate::specification::Execution;
 use crate::{
-    Answer, Finding, Outcome, Record, RecordsByKey, Shape, Status, check, check_appends,
+    Answer, Finding, Outcome, Params, Record, RecordsByKey, Status, check, check_appends,
     check_counters, check_order, check_replay, check_search, generate,
 };
 
 const SEARCH_STEPS: u64 = 200_000;
 
-fn shape(seed: u64) -> Shape {
+fn random_params(seed: u64) -> Params {
     let mut random = fastrand::Rng::with_seed(seed);
-    Shape {
+    Params {
         operations: random.usize(5..120),
-        keys: random.u64(1..9),
-        clients: random.u64(1..8),
-        groups: random.u32(1..3),
-        values: random.u32(..4),
+        key_count: random.u64(1..9),
+        client_count: random.u64(1..8),
+        group_count: random.u32(1..3),
+        distinct_values: random.u32(..4),
         unknown_per_mille: if random.bool() { 0 } else { random.u32(..300) },
         rejected_per_mille: random.u32(..100),
         seed,
@@ -29,14 +29,14 @@ fn shape(seed: u64) -> Shape {
 fn generated_histories_pass_all_checks() {
     let mut undecided = Vec::new();
     for seed in 0..3_000 {
-        let records = generate(&shape(seed));
+        let records = generate(&random_params(seed));
         for finding in run_checks(&records) {
             assert!(
                 finding.contradictions.is_empty(),
                 "seed {seed}: {finding}\n{}",
-                listing(&records)
+                render(&records)
             );
-            if finding.unchecked > 0 {
+            if finding.undecided > 0 {
                 undecided.push((seed, finding.name));
             }
         }
@@ -62,7 +62,7 @@ fn run_checks(records: &[Record]) -> [Finding; 5] {
 fn changed_answers_are_found_and_the_checks_agree() {
     let (mut changed, mut found, mut undecided) = (0, 0, Vec::new());
     for seed in 0..6_000 {
-        let mut records = generate(&shape(seed));
+        let mut records = generate(&random_params(seed));
         let mut random = fastrand::Rng::with_seed(!seed);
         if !change_answer(&mut records, &mut random) {
             continue;
@@ -71,12 +71,12 @@ fn changed_answers_are_found_and_the_checks_agree() {
         let keys = RecordsByKey::from_records(&records);
         let [order, replay, search] =
             [check_order(&keys), check_replay(&keys), check_search(&keys, SEARCH_STEPS)];
-        if replay.unchecked > 0 || !search.unfinished_keys.is_empty() {
+        if replay.undecided > 0 || !search.unfinished_keys.is_empty() {
             undecided.push(seed);
             continue;
         }
         let placed_right = order.is_clean() && replay.is_clean();
-        assert!(search.is_clean() || !placed_right, "seed {seed}: {search}\n{}", listing(&records));
+        assert!(search.is_clean() || !placed_right, "seed {seed}: {search}\n{}", render(&records));
         found += u32::from(!search.is_clean());
         for oracle in [check_appends(&keys), check_counters(&keys)] {
             assert!(oracle.is_clean() || !search.is_clean(), "seed {seed}: {oracle}");
@@ -91,7 +91,7 @@ fn changed_answers_are_found_and_the_checks_agree() {
 fn replay_and_search_agree_on_sequential_histories() {
     let mut found = 0;
     for seed in 0..3_000 {
-        let shape = Shape { clients: 1, unknown_per_mille: 0, ..shape(seed) };
+        let shape = Params { client_count: 1, unknown_per_mille: 0, ..random_params(seed) };
         let mut records = generate(&shape);
         let mut random = fastrand::Rng::with_seed(!seed);
         for _ in 0..random.u32(..2) {
@@ -114,7 +114,8 @@ fn replay_and_search_agree_on_sequential_histories() {
 fn swapped_log_positions_are_detected() {
     let (mut changed, mut found) = (0, 0);
     for seed in 0..2_000 {
-        let mut records = generate(&Shape { unknown_per_mille: 0, groups: 1, ..shape(seed) });
+        let mut records =
+            generate(&Params { unknown_per_mille: 0, group_count: 1, ..random_params(seed) });
         let mut random = fastrand::Rng::with_seed(!seed);
         let answered: Vec<usize> =
             (0..records.len()).filter(|&at| records[at].answer().is_some()).collect();
@@ -151,12 +152,12 @@ fn checks_agree_with_brute_force() {
     let (mut right, mut wrong, mut misplaced) = (0, 0, 0);
     for seed in 0..6_000 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let shape = Shape {
+        let shape = Params {
             operations: random.usize(2..8),
-            keys: 4,
-            clients: random.u64(2..5),
-            groups: 1,
-            values: random.u32(..3),
+            key_count: 4,
+            client_count: random.u64(2..5),
+            group_count: 1,
+            distinct_values: random.u32(..3),
             unknown_per_mille: 300,
             rejected_per_mille: 0,
             seed,
@@ -177,9 +178,9 @@ fn checks_agree_with_brute_force() {
             placed_order &= BruteForce { records, by_index: true }.has_valid_order();
         }
         let (replay, search) = (check_replay(&keys), check_search(&keys, SEARCH_STEPS));
-        assert_eq!(search.is_clean(), any_order, "seed {seed}: {search}\n{}", listing(&records));
+        assert_eq!(search.is_clean(), any_order, "seed {seed}: {search}\n{}", render(&records));
         if check_order(&keys).is_clean() {
-            let text = || format!("seed {seed}: {replay}\n{}", listing(&records));
+            let text = || format!("seed {seed}: {replay}\n{}", render(&records));
             assert_eq!(replay.is_clean(), placed_order, "{}", text());
             misplaced += u32::from(any_order && !placed_order);
         }
@@ -285,7 +286,7 @@ fn answer_mut(record: &mut Record) -> &mut Answer {
     }
 }
 
-fn listing(records: &[Record]) -> String {
+fn render(records: &[Record]) -> String {
     let lines: Vec<String> = records.iter().map(Record::to_string).collect();
     lines.join("\n")
 }
@@ -293,7 +294,7 @@ fn listing(records: &[Record]) -> String {
 /// Benchmarks rely on generated histories being reproducible and fully checked.
 #[test]
 fn equal_seeds_make_equal_histories() {
-    assert_eq!(generate(&shape(5)), generate(&shape(5)));
-    let findings: Vec<Finding> = check(&generate(&shape(5)));
+    assert_eq!(generate(&random_params(5)), generate(&random_params(5)));
+    let findings: Vec<Finding> = check(&generate(&random_params(5)));
     assert!(findings[1].checked > 0 && findings[2].checked == findings[1].checked);
 }

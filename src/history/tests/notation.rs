@@ -8,8 +8,7 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
 
 use crate::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 
-/// Parses a history in the test notation.
-pub(super) fn history(text: &str) -> Vec<Record> {
+pub(super) fn parse_history(text: &str) -> Vec<Record> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.map(|line| read_line(line).unwrap_or_else(|| panic!("unreadable: {line}"))).collect()
 }

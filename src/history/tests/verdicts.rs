@@ -4,26 +4,25 @@ use std::fmt::Write as _;
 
 use sunstar_base::{Sequence, SessionId};
 
-use super::notation::history;
+use super::notation::parse_history;
 use crate::{Finding, RecordsByKey, check, check_search};
 
-/// Returns the names of the checks that reject the history.
 fn failing_checks(text: &str) -> Vec<&'static str> {
-    let findings = check(&history(text));
+    let findings = check(&parse_history(text));
     findings.iter().filter(|finding| !finding.is_clean()).map(|finding| finding.name).collect()
 }
 
 #[track_caller]
 fn assert_valid(text: &str) {
-    let findings = check(&history(text));
+    let findings = check(&parse_history(text));
     let wrong: Vec<&Finding> = findings.iter().filter(|finding| !finding.is_clean()).collect();
     assert!(wrong.is_empty(), "{}", wrong[0]);
-    assert!(findings.iter().all(|finding| finding.unchecked == 0), "{findings:?}");
+    assert!(findings.iter().all(|finding| finding.undecided == 0), "{findings:?}");
 }
 
 #[track_caller]
-fn invalid(text: &str, expected: &[&str]) {
-    assert_eq!(failing_checks(text), expected, "{:#?}", check(&history(text)));
+fn rejects(text: &str, expected: &[&str]) {
+    assert_eq!(failing_checks(text), expected, "{:#?}", check(&parse_history(text)));
 }
 
 #[test]
@@ -48,7 +47,7 @@ fn a_sequential_history_is_valid() {
 fn a_read_with_a_session_stands_where_it_ran_in_its_entry() {
     let objections = |read: &str| -> Vec<_> {
         let writes = "1 0..1 add k 1 -> ok 1 @1.0 \n 1 2..9 add k 5 -> ok 6 @2.2";
-        let mut records = history(&format!("2 2..9 get k -> ok {read} \n {writes}"));
+        let mut records = parse_history(&format!("2 2..9 get k -> ok {read} \n {writes}"));
         (records[0].session, records[0].sequence) = (SessionId(7), Sequence(1));
         check(&records).into_iter().filter(|it| !it.is_clean()).map(|it| it.name).collect()
     };
@@ -65,13 +64,13 @@ fn answers_without_log_positions_are_still_searched() {
         2 0..10 append k b -> ok 2
         3 20..30 get k -> ok ab
     ";
-    let findings = check(&history(text));
+    let findings = check(&parse_history(text));
     assert!(findings.iter().all(Finding::is_clean), "{findings:?}");
     let of = |name| findings.iter().find(|finding| finding.name == name).expect("a check");
-    assert_eq!((of("order").checked, of("order").unchecked), (0, 3));
-    assert_eq!((of("replay").checked, of("replay").unchecked), (0, 3));
-    assert_eq!((of("search").checked, of("search").unchecked), (3, 0));
-    invalid(&text.replace("ok ab", "ok a"), &["search"]);
+    assert_eq!((of("order").checked, of("order").undecided), (0, 3));
+    assert_eq!((of("replay").checked, of("replay").undecided), (0, 3));
+    assert_eq!((of("search").checked, of("search").undecided), (3, 0));
+    rejects(&text.replace("ok ab", "ok a"), &["search"]);
 }
 
 #[test]
@@ -112,20 +111,20 @@ fn a_stale_read_is_wrong() {
         1 2..3 put k b -> ok @2.0
         2 4..5 get k -> ok a @1
     ";
-    invalid(stale, &["order", "search"]);
-    invalid(&stale.replace("@1\n", "@2\n"), &["replay", "search"]);
+    rejects(stale, &["order", "search"]);
+    rejects(&stale.replace("@1\n", "@2\n"), &["replay", "search"]);
 }
 
 #[test]
 fn a_read_from_the_future_is_wrong() {
-    invalid(
+    rejects(
         "
         2 0..1 get k -> ok a @1
         1 2..3 put k a -> ok @1.0
     ",
         &["order", "search"],
     );
-    invalid(
+    rejects(
         "
         2 0..1 get k -> ok a; @1
         1 2..3 append k a; -> unknown
@@ -136,7 +135,7 @@ fn a_read_from_the_future_is_wrong() {
 
 #[test]
 fn non_monotonic_reads_are_wrong() {
-    invalid(
+    rejects(
         "
         1 0..9 put k a -> ok @1.0
         2 1..2 get k -> ok a @1
@@ -148,14 +147,14 @@ fn non_monotonic_reads_are_wrong() {
 
 #[test]
 fn a_lost_write_is_wrong() {
-    invalid(
+    rejects(
         "
         1 0..1 put k a -> ok @1.0
         2 2..3 get k -> not_found @1
     ",
         &["replay", "search"],
     );
-    invalid(
+    rejects(
         "
         1 0..1 append k a; -> ok 2 @1.0
         1 2..3 append k b; -> ok 2 @2.0
@@ -167,7 +166,7 @@ fn a_lost_write_is_wrong() {
 
 #[test]
 fn a_double_append_is_wrong() {
-    invalid(
+    rejects(
         "
         1 0..1 append k a; -> ok 2 @1.0
         2 2..3 get k -> ok a;a; @2
@@ -183,9 +182,9 @@ fn writes_against_the_order_of_time_are_wrong() {
         2 2..3 append k b; -> ok 2 @1.0
         3 4..5 get k -> ok b;a; @2
     ";
-    invalid(reversed, &["order", "search", "appends"]);
+    rejects(reversed, &["order", "search", "appends"]);
     // The reversed order is also detected across different keys of a group.
-    invalid(
+    rejects(
         "
         1 0..1 put k a -> ok @2.0
         2 2..3 put l b -> ok @1.0
@@ -196,7 +195,7 @@ fn writes_against_the_order_of_time_are_wrong() {
 
 #[test]
 fn two_writes_at_one_log_position_are_wrong() {
-    invalid(
+    rejects(
         "
         1 0..9 put k a -> ok @1.0
         2 0..9 put l b -> ok @1.0
@@ -207,7 +206,7 @@ fn two_writes_at_one_log_position_are_wrong() {
 
 #[test]
 fn two_writes_under_one_sequence_are_wrong() {
-    let mut records = history(
+    let mut records = parse_history(
         "
         1 0..1 put k a -> ok @1.0
         1 2..3 put k b -> ok @2.0
@@ -238,7 +237,7 @@ fn an_unknown_write_may_run_early_late_or_never() {
 
 #[test]
 fn an_unknown_write_happens_once() {
-    invalid(
+    rejects(
         "
         2 0..9 append k a; -> unknown
         3 4..5 get k -> ok a; @1
@@ -246,7 +245,7 @@ fn an_unknown_write_happens_once() {
     ",
         &["replay", "search", "appends"],
     );
-    invalid(
+    rejects(
         "
         1 0..1 put k x -> ok @1.0
         2 0..9 put k a -> unknown
@@ -256,7 +255,7 @@ fn an_unknown_write_happens_once() {
     ",
         &["replay", "search"],
     );
-    invalid(
+    rejects(
         "
         2 0..9 add k 1 -> unknown
         3 4..5 add k 1 -> ok 2 @3.0
@@ -268,7 +267,7 @@ fn an_unknown_write_happens_once() {
 
 #[test]
 fn an_observed_unknown_write_does_not_vanish() {
-    invalid(
+    rejects(
         "
         1 0..1 put k x -> ok @1.0
         2 2..9 put k a -> unknown
@@ -281,7 +280,7 @@ fn an_observed_unknown_write_does_not_vanish() {
 
 #[test]
 fn an_unknown_write_does_not_happen_before_it_begins() {
-    invalid(
+    rejects(
         "
         1 0..1 get k -> ok a @3
         2 2..9 put k a -> unknown
@@ -293,7 +292,7 @@ fn an_unknown_write_does_not_happen_before_it_begins() {
 #[test]
 fn no_write_fits_between_adjacent_log_positions() {
     // Entry 1 has no room for the unknown write between its two commands.
-    invalid(
+    rejects(
         "
         1 0..9 put k a -> ok @1.0
         3 0..9 append k c -> ok 1 @1.1
@@ -312,7 +311,7 @@ fn no_write_fits_between_adjacent_log_positions() {
 
 #[test]
 fn a_rejected_write_is_never_visible() {
-    invalid(
+    rejects(
         "
         1 0..1 append k a; -> rejected
         2 2..3 get k -> ok a; @1
@@ -323,7 +322,7 @@ fn a_rejected_write_is_never_visible() {
 
 #[test]
 fn an_error_status_must_match_the_value() {
-    invalid(
+    rejects(
         "
         1 0..1 put k 7 -> ok @1.0
         1 2..3 add k 1 -> not_a_number @2.0
@@ -342,14 +341,14 @@ fn a_counter_counts_each_increment_once() {
         1 20..21 get k -> ok 9 @3
     ",
     );
-    invalid(
+    rejects(
         "
         1 0..1 add k 2 -> ok 2 @1.0
         2 2..3 add k 3 -> ok 8 @2.0
     ",
         &["replay", "search", "counters"],
     );
-    invalid(
+    rejects(
         "
         1 0..9 add k 2 -> ok 2 @1.0
         2 0..9 add k 2 -> ok 2 @2.0
@@ -366,7 +365,7 @@ fn identical_unknown_writes_are_interchangeable() {
         writeln!(text, "{client} 0..1 add k 1 -> unknown").expect("memory");
     }
     assert_valid(&format!("{text} 99 2..3 get k -> ok 30 @70"));
-    invalid(&format!("{text} 99 2..3 get k -> ok 61 @70"), &["replay", "search", "counters"]);
+    rejects(&format!("{text} 99 2..3 get k -> ok 61 @70"), &["replay", "search", "counters"]);
 }
 
 /// The search must not try all orders of many distinct unknown writes that no answer depends on.
@@ -380,7 +379,7 @@ fn unobserved_unknown_writes_are_not_searched() {
         writeln!(text, "{client} 0..1 delete k -> unknown").expect("memory");
     }
     let search = |answer: &str| {
-        let records = history(&format!("{text} 99 2..3 get k -> {answer} @70"));
+        let records = parse_history(&format!("{text} 99 2..3 get k -> {answer} @70"));
         let finding = check_search(&RecordsByKey::from_records(&records), 200_000);
         assert!(finding.unfinished_keys.is_empty(), "{finding}");
         finding.is_clean()
@@ -395,7 +394,7 @@ fn unobserved_unknown_writes_are_not_searched() {
 
 #[test]
 fn a_contradiction_names_its_records() {
-    let findings = check(&history(
+    let findings = check(&parse_history(
         "
         1 0..1 put k a -> ok @1.0
         2 2..3 get k -> not_found @1
@@ -416,7 +415,7 @@ fn a_contradiction_names_its_records() {
 
 #[test]
 fn a_search_that_gives_up_has_failed() {
-    let records = history(
+    let records = parse_history(
         "
         1 0..9 put k a -> ok @1.0
         2 0..9 put k b -> ok @2.0
@@ -440,14 +439,14 @@ fn a_key_is_checked_across_a_move_between_groups() {
             1 8..9 get k -> ok {last} @9
         "
         );
-        let findings = check(&history(&text));
-        let undecided: u64 = findings.iter().map(|finding| finding.unchecked).sum();
+        let findings = check(&parse_history(&text));
+        let undecided: u64 = findings.iter().map(|finding| finding.undecided).sum();
         (failing_checks(&text), undecided)
     };
     assert_eq!(found("c"), (vec![], 5), "the replay says nothing of it");
     assert_eq!(found("a"), (vec!["search"], 5), "what was there before it left is old");
     // Log positions are compared only within one group.
-    invalid(
+    rejects(
         "
         1 0..1 put k a -> ok @g2:7.0
         1 2..3 put k b -> ok @3.0

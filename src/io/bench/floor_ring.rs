@@ -29,7 +29,7 @@ pub struct BaselineRing {
     log: Option<(File, u64)>,
     log_offset: u64,
     /// Write `n` uses slot `n % WRITES_MAX`.
-    writes: [WriteSlot; Self::WRITES_MAX],
+    write_slots: [WriteSlot; Self::WRITES_MAX],
     /// The number of operations whose final completion has not been consumed.
     pending_operations: usize,
     counts: RingCounters,
@@ -107,7 +107,7 @@ impl BaselineRing {
             pool_tail: 0,
             log,
             log_offset: 0,
-            writes: Default::default(),
+            write_slots: Default::default(),
             pending_operations: 0,
             counts: RingCounters::default(),
         };
@@ -153,10 +153,10 @@ impl BaselineRing {
         while let Some(completion) = self.take_completion() {
             let number = usize::try_from(completion.user_data() / OP_KINDS).expect("was a usize");
             match completion.user_data() % OP_KINDS {
-                RECEIVE => {
+                OP_RECEIVE => {
                     open &= self.on_receive(number, &completion, &mut mailboxes[number].inbox)
                 }
-                SEND => open &= self.complete_send(number, completion.result()),
+                OP_SEND => open &= self.complete_send(number, completion.result()),
                 _ => self.complete_write(number, completion.result())?,
             }
         }
@@ -169,7 +169,7 @@ impl BaselineRing {
             return Ok(());
         }
         let receive = opcode::RecvMulti::new(Fd(connection.socket.as_raw_fd()), 0);
-        self.push(receive.build(), RECEIVE, number)
+        self.push(receive.build(), OP_RECEIVE, number)
     }
 
     fn maybe_send(&mut self, number: usize, outbox: &mut Vec<u8>) -> io::Result<bool> {
@@ -180,7 +180,7 @@ impl BaselineRing {
         mem::swap(send_buffer, outbox);
         let length = u32::try_from(send_buffer.len()).map_err(io::Error::other)?;
         let send = opcode::Send::new(Fd(socket.as_raw_fd()), send_buffer.as_ptr(), length);
-        self.push(send.flags(libc::MSG_WAITALL).build(), SEND, number)?;
+        self.push(send.flags(libc::MSG_WAITALL).build(), OP_SEND, number)?;
         Ok(true)
     }
 
@@ -188,7 +188,7 @@ impl BaselineRing {
         assert!(self.counts.can_write(), "the kernel still reads the slot: {:?}", self.counts);
         let (file, file_length) = self.log.as_ref().expect("a record needs a log");
         let slot = self.counts.writes_started % Self::WRITES_MAX;
-        let pages = &mut self.writes[slot].pages;
+        let pages = &mut self.write_slots[slot].pages;
         pages.resize_with(record.len().div_ceil(PAGE_BYTES), || Page([0; PAGE_BYTES]));
         for (Page(page), bytes) in pages.iter_mut().zip(record.chunks(PAGE_BYTES)) {
             page[..bytes.len()].copy_from_slice(bytes);
@@ -200,7 +200,7 @@ impl BaselineRing {
         let write = opcode::Write::new(Fd(file.as_raw_fd()), pages.as_ptr().cast(), length);
         self.log_offset = offset + u64::from(length);
         self.counts.writes_started += 1;
-        self.push(write.offset(offset).build(), WRITE, slot)
+        self.push(write.offset(offset).build(), OP_WRITE, slot)
     }
 
     #[expect(unsafe_code, reason = "the kernel is given the addresses of what it sends and writes")]
@@ -271,11 +271,13 @@ impl BaselineRing {
 
     fn complete_write(&mut self, slot: usize, result: i32) -> io::Result<()> {
         let length = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))?;
-        if length != self.writes[slot].pages.len() * PAGE_BYTES {
+        if length != self.write_slots[slot].pages.len() * PAGE_BYTES {
             return Err(io::Error::other("a short write to the log"));
         }
-        self.writes[slot].completed = true;
-        while mem::take(&mut self.writes[self.counts.writes_durable % Self::WRITES_MAX].completed) {
+        self.write_slots[slot].completed = true;
+        while mem::take(
+            &mut self.write_slots[self.counts.writes_durable % Self::WRITES_MAX].completed,
+        ) {
             self.counts.writes_durable += 1;
         }
         Ok(())
@@ -316,7 +318,7 @@ impl Drop for BaselineRing {
                 // Leak the buffers, because the kernel may still use them.
                 mem::forget(mem::take(&mut self.connections));
                 mem::forget(mem::take(&mut self.buffer_pool));
-                mem::forget(mem::take(&mut self.writes));
+                mem::forget(mem::take(&mut self.write_slots));
                 return;
             }
         }
@@ -333,6 +335,6 @@ const _: () = assert!(BUFFER_COUNT as usize * size_of::<BufRingEntry>() <= PAGE_
 
 /// The multiplier in `user_data`, which is `connection or write slot * OP_KINDS + kind`.
 const OP_KINDS: u64 = 4;
-const RECEIVE: u64 = 0;
-const SEND: u64 = 1;
-const WRITE: u64 = 2;
+const OP_RECEIVE: u64 = 0;
+const OP_SEND: u64 = 1;
+const OP_WRITE: u64 = 2;

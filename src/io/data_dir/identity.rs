@@ -25,12 +25,11 @@ pub(crate) struct DataDir {
     path: PathBuf,
     /// The superblock as stored on disk. Only `switch_superblock` changes it.
     superblock: Superblock,
-    /// Whether this start formatted the directory.
     pub(crate) newly_formatted: bool,
 }
 
-const LOCK: &str = "lock";
-const SUPERBLOCK: &str = "superblock";
+const LOCK_FILE: &str = "lock";
+const SUPERBLOCK_FILE: &str = "superblock";
 
 /// A locked data directory, which may be empty.
 #[derive(Debug)]
@@ -60,7 +59,7 @@ impl LockedDir {
     /// If the directory belongs to a different cluster than the one in `config`, or the file system fails.
     pub(crate) fn open(self, config: &NodeConfig) -> Result<DataDir, DataDirError> {
         let newly_formatted = self.superblock.is_none();
-        let superblock = self.superblock.map_or_else(|| format(config), Ok)?;
+        let superblock = self.superblock.map_or_else(|| format_data_dir(config), Ok)?;
         verify_identity(config, &superblock)?;
         let path = config.data_dir.clone();
         // After a process crash, the directory entries of `superblock` and `peers` may exist only in the page cache.
@@ -86,14 +85,14 @@ impl DataDir {
     pub(crate) fn undo_format(self) -> Result<(), DataDirError> {
         assert!(self.newly_formatted, "only a directory of this start is known to hold nothing");
         let remove = |path: &Path| fs::remove_file(path).map_err(io_error("remove", path));
-        for core in 0..self.cores() {
+        for core in 0..self.core_count() {
             let directory = self.layout().core_dir(core);
             for entry in fs::read_dir(&directory).map_err(io_error("read", &directory))? {
                 remove(&entry.map_err(io_error("read", &directory))?.path())?;
             }
             sync_directory(&directory)?;
         }
-        remove(&self.path.join(SUPERBLOCK))?;
+        remove(&self.path.join(SUPERBLOCK_FILE))?;
         sync_directory(&self.path)
     }
 
@@ -120,7 +119,7 @@ impl DataDir {
         if !config.data_dir.exists() {
             return Ok(());
         }
-        if config.data_dir.join(LOCK).exists() {
+        if config.data_dir.join(LOCK_FILE).exists() {
             lock(&config.data_dir)?;
         }
         check_no_rival(&config.data_dir)?;
@@ -131,22 +130,19 @@ impl DataDir {
         &self.path
     }
 
-    /// Returns the superblock, which records the directory's owner and layout.
     pub(crate) fn superblock(&self) -> Superblock {
         self.superblock
     }
 
     /// Returns the number of cores that the directory's logs were written for.
-    pub(crate) fn cores(&self) -> u16 {
+    pub(crate) fn core_count(&self) -> u16 {
         self.superblock.cores
     }
 
-    /// Returns the segment size of the directory's logs, in bytes.
     pub(crate) fn segment_bytes(&self) -> u64 {
         self.superblock.segment_bytes
     }
 
-    /// The layout that holds the cores' directories.
     pub(crate) fn layout(&self) -> Layout {
         Layout::new(&self.path, self.superblock.generation)
     }
@@ -169,13 +165,13 @@ impl DataDir {
     /// If the superblock's layout is incomplete, or the file system fails.
     pub(crate) fn discard_other_layouts(&self) -> Result<(), DataDirError> {
         let layout = self.layout();
-        layout.check(self.cores())?;
-        layout.discard_others()
+        layout.check(self.core_count())?;
+        layout.remove_other_layouts()
     }
 }
 
 fn lock(data_dir: &Path) -> Result<File, DataDirError> {
-    let path = data_dir.join(LOCK);
+    let path = data_dir.join(LOCK_FILE);
     let file = OpenOptions::new()
         .create(true)
         .truncate(false)
@@ -191,7 +187,7 @@ fn lock(data_dir: &Path) -> Result<File, DataDirError> {
 
 /// The superblock, verified to be this node's; `None` if the directory is blank.
 fn read_superblock(config: &NodeConfig) -> Result<Option<Superblock>, DataDirError> {
-    let path = config.data_dir.join(SUPERBLOCK);
+    let path = config.data_dir.join(SUPERBLOCK_FILE);
     let mut bytes = Vec::new();
     match File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -213,7 +209,7 @@ fn read_superblock(config: &NodeConfig) -> Result<Option<Superblock>, DataDirErr
 
 /// Reads the superblock that identifies the owner of `data_dir`; `None` if it is unreadable.
 pub fn read_identity(data_dir: &Path) -> Option<Superblock> {
-    let mut bytes = fs::read(data_dir.join(SUPERBLOCK)).ok()?;
+    let mut bytes = fs::read(data_dir.join(SUPERBLOCK_FILE)).ok()?;
     bytes.resize(2 * BLOCK, 0);
     let (superblock, _) = Superblock::decode([&bytes[..BLOCK], &bytes[BLOCK..]]).ok()?;
     Some(superblock)
@@ -241,9 +237,9 @@ fn verify_identity(config: &NodeConfig, found: &Superblock) -> Result<(), DataDi
     Ok(())
 }
 
-fn format(config: &NodeConfig) -> Result<Superblock, DataDirError> {
+fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
     let layout = Layout::new(&config.data_dir, 0);
-    for core in 0..config.cores() {
+    for core in 0..config.core_count() {
         create_directory(&layout.core_dir(core))?;
     }
     sync_directory(&config.data_dir)?;
@@ -252,7 +248,7 @@ fn format(config: &NodeConfig) -> Result<Superblock, DataDirError> {
         cluster: config.cluster,
         node: config.node,
         incarnation: Incarnation(random_nonzero()?),
-        cores: config.cores(),
+        cores: config.core_count(),
         initial_groups: config.initial_groups,
         segment_bytes: config.segment_bytes,
         generation: layout.number(),
@@ -268,7 +264,7 @@ fn write_superblock(data_dir: &Path, before: Superblock) -> Result<Superblock, D
     let second = Superblock { sequence: before.sequence + 2, ..before };
     let mut bytes = first.encode(0);
     bytes.extend(second.encode(1));
-    replace_file(data_dir, SUPERBLOCK, &bytes)?;
+    replace_file(data_dir, SUPERBLOCK_FILE, &bytes)?;
     Ok(second)
 }
 

@@ -125,7 +125,7 @@ mod tests {
 
     const OWN_CLUSTER: ClusterId = ClusterId(7);
 
-    fn map(epoch: u64) -> ShardMap {
+    fn test_map(epoch: u64) -> ShardMap {
         let (client_address, peer_address) = ("a:1".to_owned(), "a:2".to_owned());
         let node = NodeInfo { id: NodeId(1), client_address, peer_address };
         let mut map = ShardMap::initial(vec![node], 2).expect("one node");
@@ -137,28 +137,30 @@ mod tests {
     fn stored_map_is_read_back_and_the_newer_map_wins() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let found = || load_map(directory.path(), OWN_CLUSTER).expect("whole");
-        assert_eq!((found(), newer_map(None, &map(1))), (None, map(1)));
+        assert_eq!((found(), newer_map(None, &test_map(1))), (None, test_map(1)));
         for epoch in [4, 9] {
-            StoredMap { cluster: OWN_CLUSTER, map: map(epoch) }
+            StoredMap { cluster: OWN_CLUSTER, map: test_map(epoch) }
                 .write(directory.path())
                 .expect("room");
-            assert_eq!(found(), Some(map(epoch)));
+            assert_eq!(found(), Some(test_map(epoch)));
         }
-        assert_eq!(newer_map(found(), &map(8)), map(9));
-        assert_eq!(newer_map(found(), &map(10)), map(10));
+        assert_eq!(newer_map(found(), &test_map(8)), test_map(9));
+        assert_eq!(newer_map(found(), &test_map(10)), test_map(10));
     }
 
     #[test]
     fn corrupt_or_foreign_map_is_rejected_with_a_remedy() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        StoredMap { cluster: ClusterId(8), map: map(2) }.write(directory.path()).expect("room");
+        StoredMap { cluster: ClusterId(8), map: test_map(2) }
+            .write(directory.path())
+            .expect("room");
         let refused = || load_map(directory.path(), OWN_CLUSTER).expect_err("not ours").to_string();
         assert!(refused().contains("0000000000000008"), "{}", refused());
         for bytes in [&b""[..], b"SUNSTMAP", &[7; 4096]] {
             fs::write(directory.path().join(FILE_NAME), bytes).expect("room");
             assert!(refused().contains("aside"), "{}", refused());
         }
-        let second = map(2);
+        let second = test_map(2);
         let lies = MapFile { cluster: OWN_CLUSTER, epoch: 3, map: encode_map(&second) };
         let error = StoredMap::decode(&lies.encode()).expect_err("two epochs");
         assert_eq!(error, StoredMapError::EpochMismatch { said: 3, found: 2 });

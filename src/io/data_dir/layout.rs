@@ -47,7 +47,6 @@ impl Layout {
         }
     }
 
-    /// The directory of core number `core`.
     pub(crate) fn core_dir(&self, core: u16) -> PathBuf {
         self.root().join(format!("{CORE_PREFIX}{core}"))
     }
@@ -67,7 +66,7 @@ impl Layout {
     ///
     /// # Errors
     /// If the file system fails.
-    pub(crate) fn discard_others(&self) -> Result<(), DataDirError> {
+    pub(crate) fn remove_other_layouts(&self) -> Result<(), DataDirError> {
         let others = self.other_layout_dirs()?;
         if others.is_empty() {
             return Ok(());
@@ -88,20 +87,22 @@ impl Layout {
         sync_directory(&self.data_dir)
     }
 
-    /// The directories of other layouts.
     fn other_layout_dirs(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let ours = self.root();
         let is_other = |path: &PathBuf| {
             // Keep `.old` directories of the active layout: the operator renamed those, not the server.
-            let first_name =
-                if kind(path) == Some(Kind::Old) { path.with_extension("") } else { path.clone() };
-            match kind(&first_name) {
-                Some(Kind::Core) => self.number > 0,
-                Some(Kind::Layout) => first_name != ours,
-                Some(Kind::Old) | None => false,
+            let first_name = if dir_kind(path) == Some(DirKind::Obsolete) {
+                path.with_extension("")
+            } else {
+                path.clone()
+            };
+            match dir_kind(&first_name) {
+                Some(DirKind::Core) => self.number > 0,
+                Some(DirKind::Layout) => first_name != ours,
+                Some(DirKind::Obsolete) | None => false,
             }
         };
-        Ok(directories(&self.data_dir)?.into_iter().filter(is_other).collect())
+        Ok(list_subdirs(&self.data_dir)?.into_iter().filter(is_other).collect())
     }
 }
 
@@ -115,13 +116,13 @@ pub fn core_root(data_dir: &Path, layout: u32) -> PathBuf {
 /// # Errors
 /// If the file system fails.
 pub(crate) fn holds_log(data_dir: &Path) -> Result<bool, DataDirError> {
-    for path in directories(data_dir)? {
-        let holds = match kind(&path) {
-            Some(Kind::Core) => {
+    for path in list_subdirs(data_dir)? {
+        let holds = match dir_kind(&path) {
+            Some(DirKind::Core) => {
                 fs::read_dir(&path).map_err(io_error("list", &path))?.next().is_some()
             }
-            Some(Kind::Layout) => holds_log(&path)?,
-            Some(Kind::Old) | None => false,
+            Some(DirKind::Layout) => holds_log(&path)?,
+            Some(DirKind::Obsolete) | None => false,
         };
         if holds {
             return Ok(true);
@@ -130,15 +131,14 @@ pub(crate) fn holds_log(data_dir: &Path) -> Result<bool, DataDirError> {
     Ok(false)
 }
 
-/// The kind of a subdirectory, as determined from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum DirKind {
     Core,
     Layout,
-    Old,
+    Obsolete,
 }
 
-fn kind(path: &Path) -> Option<Kind> {
+fn dir_kind(path: &Path) -> Option<DirKind> {
     let name = path.file_name()?.to_str()?;
     let (name, old) = match name.strip_suffix(".old") {
         Some(name) => (name, true),
@@ -148,14 +148,14 @@ fn kind(path: &Path) -> Option<Kind> {
         name.strip_prefix(prefix).is_some_and(|number: &str| number.parse::<u32>().is_ok())
     };
     let kind = match (is_numbered(CORE_PREFIX), is_numbered(LAYOUT_PREFIX)) {
-        (true, _) => Kind::Core,
-        (_, true) => Kind::Layout,
+        (true, _) => DirKind::Core,
+        (_, true) => DirKind::Layout,
         _ => return None,
     };
-    Some(if old { Kind::Old } else { kind })
+    Some(if old { DirKind::Obsolete } else { kind })
 }
 
-fn directories(path: &Path) -> Result<Vec<PathBuf>, DataDirError> {
+fn list_subdirs(path: &Path) -> Result<Vec<PathBuf>, DataDirError> {
     let list = || -> io::Result<Vec<PathBuf>> {
         let mut paths = Vec::new();
         for entry in fs::read_dir(path)? {
@@ -188,7 +188,7 @@ mod tests {
 
     fn remaining_dirs(directory: &Path) -> Vec<String> {
         let name = |path: PathBuf| path.file_name().unwrap().to_str().unwrap().to_owned();
-        directories(directory).expect("listed").into_iter().map(name).collect()
+        list_subdirs(directory).expect("listed").into_iter().map(name).collect()
     }
 
     const ALL_DIRS: [&str; 7] =
@@ -202,7 +202,7 @@ mod tests {
             (2, vec!["core-x", "layout-2", "lost"]),
         ] {
             let directory = create_dirs(&ALL_DIRS);
-            Layout::new(directory.path(), number).discard_others().expect("removed");
+            Layout::new(directory.path(), number).remove_other_layouts().expect("removed");
             assert_eq!(remaining_dirs(directory.path()), expected);
         }
     }

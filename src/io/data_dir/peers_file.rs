@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use sunstar_peering::{Incarnations, Store};
+use sunstar_peering::{Incarnations, Storage};
 
 use super::error::{DataDirError, io_error};
 use super::files::{replace_unsynced, sync_directory};
@@ -12,7 +12,6 @@ use crate::system::{die, is_disk_full};
 
 const FILE_NAME: &str = "peers";
 
-/// The file `peers` in a data directory.
 pub(crate) struct PeersFile<'a>(pub(crate) &'a Path);
 
 impl PeersFile<'_> {
@@ -27,7 +26,7 @@ impl PeersFile<'_> {
     }
 }
 
-impl Store for PeersFile<'_> {
+impl Storage for PeersFile<'_> {
     fn store(&mut self, text: &str) -> bool {
         let written = match replace_unsynced(self.0, FILE_NAME, text.as_bytes()) {
             // A full disk is harmless before the rename, because the old file is unchanged.

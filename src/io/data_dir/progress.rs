@@ -8,28 +8,24 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use sunstar_base::{CoreId, Micros};
-use sunstar_reactor::Replay;
+use sunstar_reactor::ReplayProgress;
 
-/// The shared counters of a node's recovery progress.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The node's number of cores.
-    cores: usize,
+    core_count: usize,
     loaded_cores: AtomicUsize,
     recovered_cores: AtomicUsize,
-    /// The log replay progress that each core last reported.
     core_replays: Vec<CoreReplay>,
     /// The number of cores that have nothing to recover and are creating their first segment.
     initializing_cores: AtomicUsize,
     /// The total bytes that recovery must read or rewrite, as far as known yet.
     total_bytes: AtomicU64,
-    /// The bytes read or written so far.
     done_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct CoreReplay {
-    entries: AtomicU64,
+    total_entries: AtomicU64,
     entries_left: AtomicU64,
     blocks_commands: AtomicBool,
 }
@@ -38,9 +34,9 @@ struct CoreReplay {
 const READING_PERCENT: u64 = 20;
 
 impl Progress {
-    pub(crate) fn new(cores: usize) -> Self {
-        let core_replays = (0..cores).map(|_| CoreReplay::default()).collect();
-        Self { cores, core_replays, ..Self::default() }
+    pub(crate) fn new(core_count: usize) -> Self {
+        let core_replays = (0..core_count).map(|_| CoreReplay::default()).collect();
+        Self { core_count, core_replays, ..Self::default() }
     }
 
     /// Adds `bytes` to the total that recovery must read or write.
@@ -48,17 +44,14 @@ impl Progress {
         self.total_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts `bytes` as read or written.
     pub(crate) fn advance(&self, bytes: u64) {
         self.done_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Records that a core has started creating its first log segment.
     pub(crate) fn start_log_creation(&self) {
         self.initializing_cores.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records that a core has created its first log segment.
     pub(crate) fn finish_log_creation(&self) {
         self.initializing_cores.fetch_sub(1, Ordering::Relaxed);
     }
@@ -68,10 +61,9 @@ impl Progress {
         self.loaded_cores.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Records how far a core is in applying its log.
-    pub(crate) fn record_replay(&self, core: CoreId, replay: Replay) {
+    pub(crate) fn record_replay(&self, core: CoreId, replay: ReplayProgress) {
         let known = &self.core_replays[usize::from(core.0)];
-        known.entries.store(replay.entries, Ordering::SeqCst);
+        known.total_entries.store(replay.entries, Ordering::SeqCst);
         known.entries_left.store(replay.rest, Ordering::SeqCst);
         known.blocks_commands.store(replay.blocks_commands, Ordering::SeqCst);
     }
@@ -82,7 +74,7 @@ impl Progress {
     }
 
     fn total_entries(&self) -> u64 {
-        self.core_replays.iter().map(|core| core.entries.load(Ordering::SeqCst)).sum()
+        self.core_replays.iter().map(|core| core.total_entries.load(Ordering::SeqCst)).sum()
     }
 
     /// Whether a group that this node leads has entries left to apply, so that its commands wait.
@@ -111,17 +103,16 @@ impl Progress {
 
     /// Notes that a core has recovered. Returns whether it was the last one.
     pub(crate) fn core_recovered(&self) -> bool {
-        self.recovered_cores.fetch_add(1, Ordering::SeqCst) + 1 == self.cores
+        self.recovered_cores.fetch_add(1, Ordering::SeqCst) + 1 == self.core_count
     }
 
-    /// Whether all cores have recovered.
     pub(crate) fn is_recovered(&self) -> bool {
-        self.recovered_cores.load(Ordering::SeqCst) == self.cores
+        self.recovered_cores.load(Ordering::SeqCst) == self.core_count
     }
 
     /// Whether all cores have read their disks.
     pub(crate) fn is_loaded(&self) -> bool {
-        self.loaded_cores.load(Ordering::SeqCst) == self.cores
+        self.loaded_cores.load(Ordering::SeqCst) == self.core_count
     }
 
     /// Whether no core is loaded yet, so that none serves.
@@ -132,9 +123,9 @@ impl Progress {
     /// Returns the current progress. `elapsed` is the time elapsed since recovery began.
     pub(crate) fn report(&self, elapsed: Micros) -> ProgressReport {
         ProgressReport {
-            cores: self.cores,
+            core_count: self.core_count,
             loaded_cores: self.loaded_cores.load(Ordering::Relaxed),
-            entries: self.total_entries(),
+            total_entries: self.total_entries(),
             entries_left: self.entries_left(),
             initializing_cores: self.initializing_cores.load(Ordering::Relaxed),
             total_bytes: self.total_bytes.load(Ordering::Relaxed),
@@ -144,12 +135,11 @@ impl Progress {
     }
 }
 
-/// A point-in-time copy of the recovery progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProgressReport {
-    cores: usize,
+    core_count: usize,
     loaded_cores: usize,
-    entries: u64,
+    total_entries: u64,
     entries_left: u64,
     initializing_cores: usize,
     total_bytes: u64,
@@ -182,18 +172,19 @@ impl fmt::Display for ProgressReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("recovering: ")?;
         if self.initializing_cores > 0 {
-            let (beginning, cores) = (self.initializing_cores, self.cores);
+            let (beginning, cores) = (self.initializing_cores, self.core_count);
             return write!(
                 f,
                 "the disk makes the first segment of the log of {beginning} of {cores} cores"
             );
         }
-        if self.loaded_cores == self.cores && self.entries_left > 0 {
-            let (applied, entries) = (self.entries.saturating_sub(self.entries_left), self.entries);
+        if self.loaded_cores == self.core_count && self.entries_left > 0 {
+            let (applied, entries) =
+                (self.total_entries.saturating_sub(self.entries_left), self.total_entries);
             return write!(f, "applied {applied} of {entries} log entries");
         }
         let (done, expected) = (self.done_bytes / MB, self.total_bytes / MB);
-        write!(f, "{} of {} cores", self.loaded_cores, self.cores)?;
+        write!(f, "{} of {} cores", self.loaded_cores, self.core_count)?;
         write!(f, ", {done} of {expected} MB, {} MB/s", self.mb_per_second())?;
         match self.remaining_seconds() {
             Some(seconds) => write!(f, ", {seconds} s left"),
@@ -233,7 +224,7 @@ mod tests {
         assert_eq!(progress.percent(), 5);
         assert_eq!(text(2), "recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left");
         progress.advance(1_536 * MB);
-        let mut replay = Replay::default();
+        let mut replay = ReplayProgress::default();
         (replay.entries, replay.rest) = (80, 60);
         progress.record_replay(CoreId(3), replay);
         (0..3).for_each(|_| progress.core_loaded());

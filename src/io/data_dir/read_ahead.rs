@@ -18,13 +18,11 @@ use crate::system::{BlockMemory, Clock, direct_io, threads};
 /// The maximum number of chunks queued for the consumer. Zero results in double buffering.
 const QUEUED_CHUNKS_MAX: usize = 0;
 
-/// The size of one disk read in bytes.
-const READ_BYTES: usize = 4 << 20;
+const DISK_READ_BYTES: usize = 4 << 20;
 
 /// A sequence of files that a background thread prefetches in chunks.
 pub(super) struct ReadAhead {
     chunks: Receiver<io::Result<Chunk>>,
-    /// The total time spent waiting for the disk.
     wait_time: Micros,
     clock: Clock,
 }
@@ -33,9 +31,8 @@ pub(super) struct ReadAhead {
 pub(super) struct Chunk {
     memory: BlockMemory,
     length: usize,
-    /// Whether this is the file's last chunk.
     pub(super) is_last: bool,
-    recycler: Sender<BlockMemory>,
+    buffer_recycler: Sender<BlockMemory>,
 }
 
 impl ReadAhead {
@@ -97,7 +94,7 @@ impl Deref for Chunk {
 impl Drop for Chunk {
     fn drop(&mut self) {
         // The send fails if the reading thread has already finished.
-        let _ = self.recycler.send(std::mem::take(&mut self.memory));
+        let _ = self.buffer_recycler.send(std::mem::take(&mut self.memory));
     }
 }
 
@@ -110,7 +107,6 @@ struct ChunkReader {
     recycler: Sender<BlockMemory>,
 }
 
-/// Why the reading thread stops early.
 enum StopReason {
     Failed(io::Error),
     ConsumerDropped,
@@ -139,8 +135,12 @@ impl ChunkReader {
             memory.ensure_len(whole);
             read_exact_aligned(&mut memory[..whole], &mut file, length)?;
             left -= length;
-            let content =
-                Chunk { memory, length, is_last: left == 0, recycler: self.recycler.clone() };
+            let content = Chunk {
+                memory,
+                length,
+                is_last: left == 0,
+                buffer_recycler: self.recycler.clone(),
+            };
             self.filled_chunks.send(Ok(content)).map_err(|_| StopReason::ConsumerDropped)?;
             if left == 0 {
                 return Ok(());
@@ -153,7 +153,7 @@ impl ChunkReader {
 fn read_exact_aligned(bytes: &mut [u8], file: &mut File, length: usize) -> io::Result<()> {
     let mut filled = 0;
     while filled < length {
-        let end = (filled + READ_BYTES).min(bytes.len());
+        let end = (filled + DISK_READ_BYTES).min(bytes.len());
         match file.read(&mut bytes[filled..end])? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             read => filled += read,
@@ -173,14 +173,14 @@ mod tests {
     #[test]
     fn files_of_any_length_are_read_fully_and_in_order() {
         let directory = sunstar_testbed::machine::directory_on_disk();
-        let lengths = [0, 1, BLOCK, 3 * BLOCK - 1, READ_BYTES + 5, 7];
+        let lengths = [0, 1, BLOCK, 3 * BLOCK - 1, DISK_READ_BYTES + 5, 7];
         let content = |length: usize| (0..=250).cycle().take(length).collect::<Vec<u8>>();
         let paths: Vec<PathBuf> =
             (0..lengths.len()).map(|number| directory.path().join(number.to_string())).collect();
         for (path, &length) in paths.iter().zip(&lengths) {
             std::fs::write(path, content(length)).expect("written");
         }
-        for piece_bytes in [BLOCK, 2 * BLOCK, 2 * READ_BYTES] {
+        for piece_bytes in [BLOCK, 2 * BLOCK, 2 * DISK_READ_BYTES] {
             let mut files = ReadAhead::start(paths.clone(), piece_bytes, true).expect("a thread");
             for &length in &lengths {
                 let (mut found, mut last) = (Vec::new(), false);

@@ -31,7 +31,6 @@ pub(crate) struct RecoveredFiles {
     pub(crate) segments: Vec<SegmentId>,
     /// The newest snapshot of each group.
     pub(crate) snapshots: Vec<(GroupId, Index, PathBuf)>,
-    /// The bytes and time that reading has taken so far.
     pub(crate) stats: ReadStats,
 }
 
@@ -39,15 +38,11 @@ pub(crate) struct RecoveredFiles {
 /// applied.
 const CACHED_PAYLOAD_BYTES: u64 = 8 << 20;
 
-/// The bytes of a snapshot that are read at a time.
 const SNAPSHOT_CHUNK_BYTES: usize = 8 << 20;
 
-/// The bytes and time that reading a core's directory took.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadStats {
-    /// Bytes read.
     pub(crate) bytes: u64,
-    /// Time spent waiting for the disk.
     pub(crate) wait_time: Micros,
     /// Time spent verifying and loading the log.
     pub(crate) log_time: Micros,
@@ -81,7 +76,6 @@ pub(crate) fn recover(
 }
 
 impl RecoveredFiles {
-    /// Adds the first segment to a log that had none.
     pub(crate) fn add_first_segment(&mut self, segment: SegmentId) {
         self.log.state.add_first_segment(segment);
         self.segments.push(segment);
@@ -220,7 +214,6 @@ fn feed_segments(
     Ok(())
 }
 
-/// The segments and snapshots in a core's directory.
 #[derive(Default)]
 pub(crate) struct DirListing {
     /// The segments, ascending.

@@ -61,7 +61,7 @@ pub(crate) fn migrate(
     }
     tracing::info!(
         node = %config.node,
-        cores_before = data_dir.cores(),
+        cores_before = data_dir.core_count(),
         cores = config.smp,
         segment_bytes_before = data_dir.segment_bytes(),
         segment_bytes = config.segment_bytes,
@@ -75,17 +75,16 @@ pub(crate) fn migrate(
         return Err(error);
     }
     // If the switch fails, either the old or the new layout may be active, so neither is removed.
-    rehoming.switch(&mut data_dir)?;
+    rehoming.switch_superblock(&mut data_dir)?;
     data_dir.discard_other_layouts()?;
     tracing::info!(node = %config.node, groups = rehoming.group_count(), "the groups are at home");
     Ok(data_dir)
 }
 
 fn layout_matches(config: &NodeConfig, data_dir: &DataDir) -> bool {
-    data_dir.cores() == config.cores() && data_dir.segment_bytes() == config.segment_bytes
+    data_dir.core_count() == config.core_count() && data_dir.segment_bytes() == config.segment_bytes
 }
 
-/// A change of layout in progress.
 struct LayoutMigration {
     /// The new superblock. Its sequence number is assigned when it is stored.
     superblock: Superblock,
@@ -95,21 +94,19 @@ struct LayoutMigration {
     core_dirs: Vec<NewCoreDir>,
 }
 
-/// The contents of one core's new directory.
 struct NewCoreDir {
     directory: PathBuf,
-    log: LogConfig,
+    log_config: LogConfig,
     groups: BTreeMap<GroupId, RecoveredGroup>,
     /// The path and the file name of each snapshot.
     snapshots: Vec<(PathBuf, String)>,
 }
 
-/// The contents of a core's directory in the old layout.
 struct OldCoreDir {
     groups: BTreeMap<GroupId, RecoveredGroup>,
     /// The newest snapshot of each group: its path and its file name.
     snapshots: Vec<(GroupId, PathBuf, String)>,
-    /// Whether groups that the log does not mention may also have lost data.
+    /// Whether damage to the log may also have lost data of groups that have no readable record in it.
     has_unattributed_loss: bool,
 }
 
@@ -123,16 +120,16 @@ impl LayoutMigration {
         let layout = data_dir.layout().next();
         let superblock = Superblock {
             generation: layout.number(),
-            cores: config.cores(),
+            cores: config.core_count(),
             segment_bytes: config.segment_bytes,
             log_seed: random_nonzero()?,
             ..data_dir.superblock()
         };
         let empty =
             |core| NewCoreDir::empty(layout.core_dir(core), superblock.log_config(CoreId(core)));
-        let mut core_dirs: Vec<NewCoreDir> = (0..config.cores()).map(empty).collect();
-        let home = |group| usize::from(ShardMap::home_core(group, config.cores()).0);
-        for core in (0..data_dir.cores()).map(CoreId) {
+        let mut core_dirs: Vec<NewCoreDir> = (0..config.core_count()).map(empty).collect();
+        let home = |group| usize::from(ShardMap::home_core(group, config.core_count()).0);
+        for core in (0..data_dir.core_count()).map(CoreId) {
             let found = read_core(data_dir, core, progress);
             let mut found = found.map_err(|source| LoadError::RecoverFiles { core, source })?;
             if found.has_unattributed_loss {
@@ -165,7 +162,7 @@ impl LayoutMigration {
                 path: path.into(),
                 needed,
                 available,
-                smp: data_dir.cores(),
+                smp: data_dir.core_count(),
                 segment_bytes: data_dir.segment_bytes(),
             }
             .into());
@@ -173,7 +170,6 @@ impl LayoutMigration {
         Ok(needed)
     }
 
-    /// Writes the new layout durably.
     fn write(&self, progress: &Progress) -> Result<(), LoadError> {
         let root = self.layout.root();
         create_directory(&root)?;
@@ -183,24 +179,22 @@ impl LayoutMigration {
         Ok(sync_directory(&root)?)
     }
 
-    /// Switches the superblock to the new layout.
-    fn switch(&self, data_dir: &mut DataDir) -> Result<(), LoadError> {
+    fn switch_superblock(&self, data_dir: &mut DataDir) -> Result<(), LoadError> {
         Ok(data_dir.switch_superblock(self.superblock)?)
     }
 }
 
 impl NewCoreDir {
-    fn empty(directory: PathBuf, log: LogConfig) -> Self {
-        Self { directory, log, groups: BTreeMap::new(), snapshots: Vec::new() }
+    fn empty(directory: PathBuf, log_config: LogConfig) -> Self {
+        Self { directory, log_config, groups: BTreeMap::new(), snapshots: Vec::new() }
     }
 
     fn log_rewrite_steps(&self) -> impl Iterator<Item = BuildStep> {
         // Cloning is cheap, because payloads are reference-counted.
         let groups = self.groups.iter().map(|(&group, found)| (group, found.clone()));
-        LogBuilder::new(self.log, groups)
+        LogBuilder::new(self.log_config, groups)
     }
 
-    /// How many segments the core's new log will have.
     fn segment_count(&self) -> u64 {
         self.log_rewrite_steps().filter(|step| matches!(step, BuildStep::Create(_))).count() as u64
     }
@@ -210,8 +204,8 @@ impl NewCoreDir {
         for step in self.log_rewrite_steps() {
             match step {
                 BuildStep::Create(segment) => {
-                    create_segment(&self.directory, segment, self.log.segment_bytes)?;
-                    progress.advance(self.log.segment_bytes);
+                    create_segment(&self.directory, segment, self.log_config.segment_bytes)?;
+                    progress.advance(self.log_config.segment_bytes);
                 }
                 BuildStep::Write(write) => {
                     write_durably(&self.directory, write.segment, write.offset, &write.bytes)?;
@@ -248,7 +242,7 @@ fn read_core(
 
 /// Whether `group` is assigned to `core` in the active layout.
 fn is_home_core(group: GroupId, data_dir: &DataDir, core: CoreId) -> bool {
-    ShardMap::home_core(group, data_dir.cores()) == core
+    ShardMap::home_core(group, data_dir.core_count()) == core
 }
 
 impl OldCoreDir {

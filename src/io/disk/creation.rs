@@ -35,10 +35,10 @@ use crate::system::{
 pub(super) const ZERO_CHUNK_BYTES: usize = 64 << 10;
 
 /// The pause after each write of zeros, as a multiple of the write's duration.
-const PAUSE_FACTOR: u64 = 16;
+const ZEROING_PAUSE_FACTOR: u64 = 16;
 
 /// The longest pause between writes of zeros, because the log may speed up after a slow write.
-const PAUSE_MAX: Micros = Micros::from_millis(50);
+const ZEROING_PAUSE_MAX: Micros = Micros::from_millis(50);
 
 /// The size of one write of zeros for a core's first segment, which is not throttled.
 const STARTUP_CHUNK_BYTES: usize = 1 << 20;
@@ -123,7 +123,11 @@ impl Throttle {
     /// requested when the log has 1.5 segments of space left, so matching the log's rate finishes it in time.
     fn pause_after(&self, zeroed: u64, took: Micros) -> Micros {
         let is_behind = zeroed < self.log_bytes.load(Ordering::Relaxed) - self.log_bytes_at_start;
-        if is_behind { Micros(0) } else { Micros(took.0 * PAUSE_FACTOR).min(PAUSE_MAX) }
+        if is_behind {
+            Micros(0)
+        } else {
+            Micros(took.0 * ZEROING_PAUSE_FACTOR).min(ZEROING_PAUSE_MAX)
+        }
     }
 }
 
@@ -197,8 +201,8 @@ mod tests {
             log_bytes_at_start: 1_000,
             cancel: CancelFlag::default(),
         };
-        assert_eq!(pace.pause_after(500, Micros(10)), Micros(10 * PAUSE_FACTOR));
-        assert_eq!(pace.pause_after(500, PAUSE_MAX), PAUSE_MAX);
+        assert_eq!(pace.pause_after(500, Micros(10)), Micros(10 * ZEROING_PAUSE_FACTOR));
+        assert_eq!(pace.pause_after(500, ZEROING_PAUSE_MAX), ZEROING_PAUSE_MAX);
         assert_eq!(pace.pause_after(499, Micros(10)), Micros(0));
     }
 

@@ -15,7 +15,6 @@ use crate::system::direct_io;
 /// timestamp of every write.
 const DSYNC_FLAG: i32 = libc::O_DSYNC;
 
-/// The name of a segment's file.
 pub(crate) fn segment_name(segment: SegmentId) -> String {
     format!("segment-{}.log", segment.0)
 }
@@ -26,7 +25,6 @@ pub fn parse_segment_name(name: &str) -> Option<SegmentId> {
     Some(SegmentId(number.parse().ok()?))
 }
 
-/// The name of a snapshot's file.
 pub(crate) fn snapshot_name(group: GroupId, index: Index) -> String {
     format!("{}-{}.snap", group.0, index.0)
 }
@@ -48,7 +46,6 @@ pub(super) fn open_end_mark(directory: &Path) -> io::Result<File> {
     direct_io::open(File::options().write(true).create(true).truncate(false), DSYNC_FLAG, &path)
 }
 
-/// Creates an empty file for direct writes.
 pub(super) fn create_direct(path: &Path) -> io::Result<File> {
     direct_io::open(File::options().write(true).create(true).truncate(true), 0, path)
 }

@@ -31,7 +31,7 @@ use sunstar_wal::{BLOCK, BatchNumber, LogConfig, SegmentId, WriteId};
 
 use self::removal::remove_gradually;
 use self::segments::OpenSegments;
-use self::snapshots::{SnapshotFiles, Task};
+use self::snapshots::{SnapshotFiles, SnapshotTask};
 use self::timing::WriteTimer;
 use super::system::{BlockMemory, FileIo, Mailbox, Notifier, Ring, Worker, die};
 
@@ -39,10 +39,9 @@ use super::system::{BlockMemory, FileIo, Mailbox, Notifier, Ring, Worker, die};
 const SPARE_BUFFERS_MAX: usize = 16;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
-/// How often the free space of the volume is measured.
 const SPACE_CHECK_INTERVAL: Micros = Micros::from_secs(1);
 
-/// One core's files.
+/// The disk I/O for one core's log segments and snapshots.
 pub(super) struct Disk {
     segment_bytes: u64,
     /// Whether new segments are zero-filled. Zeroing is cut short if the log needs the segment.
@@ -53,13 +52,12 @@ pub(super) struct Disk {
     /// The file that records the log's end. `None` before `open_end_mark`, or if the disk was full.
     log_end_file: Option<EndMarkFile>,
     /// The reads and writes that the next `submit` gives the ring.
-    queued_transfers: Vec<FileIo>,
+    queued_file_io: Vec<FileIo>,
     spare_buffers: Vec<BlockMemory>,
     segment_creator: SegmentCreator,
     remover: Worker<SegmentId>,
-    snapshots: Worker<Task>,
+    snapshots: Worker<SnapshotTask>,
     snapshot_results: Receiver<Input<'static>>,
-    /// When the free space is measured next.
     next_space_check: Time,
     pub(super) timer: WriteTimer,
 }
@@ -85,7 +83,7 @@ impl Disk {
             files,
             failed_reads: Vec::new(),
             log_end_file: None,
-            queued_transfers: Vec::new(),
+            queued_file_io: Vec::new(),
             spare_buffers: Vec::new(),
             segment_creator: SegmentCreator::start(directory, segment_bytes, bell)?,
             remover: Worker::start("removal", move |segment, stop| {
@@ -110,8 +108,7 @@ impl Disk {
 
     /// Queues a background write that records `end` as the log's end, if an update is due.
     pub(super) fn advance_end_mark(&mut self, now: Time, end: BatchNumber) {
-        self.queued_transfers
-            .extend(self.log_end_file.as_mut().and_then(|mark| mark.poll(now, end)));
+        self.queued_file_io.extend(self.log_end_file.as_mut().and_then(|mark| mark.poll(now, end)));
     }
 
     /// Records `end` as the log's end at shutdown, and blocks until that is durable.
@@ -129,7 +126,7 @@ impl Disk {
         (transfer.is_write, transfer.memory) = (true, BlockMemory::from_vec(bytes));
         self.segment_creator.record_log_write(length);
         self.timer.begin(write_id);
-        self.queued_transfers.push(transfer);
+        self.queued_file_io.push(transfer);
     }
 
     /// Returns the volume's free bytes if a measurement is due, or 0 if it fails. Reads no disk block.
@@ -139,13 +136,12 @@ impl Disk {
         Some(rustix::fs::fstatvfs(file).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize)))
     }
 
-    /// Queues a read of the log.
     pub(super) fn read(&mut self, LogRead { read_id, segment, offset, length }: LogRead) {
         match self.new_file_io(read_id, segment, offset, length) {
             Ok(mut transfer) => {
                 transfer.memory = self.spare_buffers.pop().unwrap_or_default();
                 transfer.memory.ensure_len(length);
-                self.queued_transfers.push(transfer);
+                self.queued_file_io.push(transfer);
             }
             Err(error) => {
                 tracing::warn!(%segment, %error, "reading the log back failed");
@@ -155,7 +151,7 @@ impl Disk {
     }
 
     pub(super) fn submit(&mut self, ring: &mut Ring) {
-        self.queued_transfers.drain(..).for_each(|transfer| ring.transfer(transfer));
+        self.queued_file_io.drain(..).for_each(|transfer| ring.queue_io(transfer));
     }
 
     /// Passes the result of a write or read of the log to `take`.
@@ -227,14 +223,13 @@ impl Disk {
         self.remover.submit(segment);
     }
 
-    /// Queues a snapshot chunk for writing.
     pub(super) fn write_snapshot(&self, write: SnapshotWrite) {
-        self.snapshots.submit(Task::Write(write));
+        self.snapshots.submit(SnapshotTask::Write(write));
     }
 
     /// Begins to remove a group's snapshots.
     pub(super) fn remove_snapshots(&self, group: GroupId) {
-        self.snapshots.submit(Task::Remove(group));
+        self.snapshots.submit(SnapshotTask::Remove(group));
     }
 
     /// Builds a read of the given segment range. The caller must attach a buffer.

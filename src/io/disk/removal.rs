@@ -12,11 +12,10 @@ use sunstar_base::Micros;
 use super::files::sync_directory;
 use crate::system::{CancelFlag, Clock};
 
-/// The bytes truncated from a file per step.
-pub(super) const STEP_BYTES: u64 = 1 << 20;
+pub(super) const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The pause after each truncation, as a multiple of its duration.
-const PAUSE_FACTOR: u64 = 4;
+const TRUNCATE_PAUSE_FACTOR: u64 = 4;
 
 /// Removes an unused file incrementally. After a crash, the next start removes the remainder.
 ///
@@ -30,24 +29,24 @@ pub(super) fn remove_gradually(directory: &Path, name: &str, stop: &CancelFlag) 
         return fs::remove_file(&path);
     }
     sync_directory(directory)?;
-    if let Err(error) = shrink(&leaving, stop) {
+    if let Err(error) = truncate_gradually(&leaving, stop) {
         tracing::debug!(name, %error, "a file that goes could not be shortened before");
     }
     fs::remove_file(&leaving)
 }
 
 /// Shortens a file step by step, until at most one step is left.
-fn shrink(path: &Path, stop: &CancelFlag) -> io::Result<()> {
+fn truncate_gradually(path: &Path, stop: &CancelFlag) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let mut length = file.metadata()?.len();
     let clock = Clock::start();
-    while length > STEP_BYTES && !stop.is_raised() {
+    while length > CHUNK_BYTES && !stop.is_raised() {
         // Truncate at a block boundary. Otherwise the last block would be read and rewritten.
-        length = (length - 1) / STEP_BYTES * STEP_BYTES;
+        length = (length - 1) / CHUNK_BYTES * CHUNK_BYTES;
         let began = clock.now();
         file.set_len(length)?;
         let took = clock.now().since(began);
-        stop.sleep(Micros(took.0 * PAUSE_FACTOR));
+        stop.sleep(Micros(took.0 * TRUNCATE_PAUSE_FACTOR));
     }
     Ok(())
 }

@@ -37,7 +37,6 @@ impl OpenSegments {
         Ok(self.files[0].1.clone())
     }
 
-    /// Adds the file of a newly created segment to the cache.
     pub(super) fn add(&mut self, segment: SegmentId, file: File) {
         self.files.truncate(OPEN_FILES_MAX - 1);
         self.files.push_back((segment, Arc::new(file)));

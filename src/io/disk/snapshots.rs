@@ -24,18 +24,15 @@ use super::files::{
 use super::removal::remove_gradually;
 use crate::system::{BlockMemory, CancelFlag, Clock, die, is_disk_full};
 
-/// A job for the thread that writes snapshots.
-pub(super) enum Task {
-    /// Write a snapshot chunk.
+pub(super) enum SnapshotTask {
     Write(SnapshotWrite),
     /// Remove all snapshot files of a group.
     Remove(GroupId),
 }
 
 /// The longest pause after writing a chunk, which leaves the disk free for other I/O.
-const PAUSE_MAX: Micros = Micros::from_millis(50);
+const WRITE_PAUSE_MAX: Micros = Micros::from_millis(50);
 
-/// A snapshot file that is being written.
 struct PartialFile {
     file: File,
     /// The aligned buffer, reused for each write.
@@ -46,7 +43,7 @@ struct PartialFile {
     unwritten: Vec<u8>,
 }
 
-/// The writing thread's state.
+/// The state of the thread that writes snapshot files.
 pub(super) struct SnapshotFiles {
     directory: PathBuf,
     partial_files: VecMap<u64, PartialFile>,
@@ -58,10 +55,10 @@ impl SnapshotFiles {
     }
 
     /// Runs a task, and returns the completion event for the reactor.
-    pub(super) fn run(&mut self, task: Task, stop: &CancelFlag) -> Input<'static> {
+    pub(super) fn run(&mut self, task: SnapshotTask, stop: &CancelFlag) -> Input<'static> {
         let done = match task {
-            Task::Write(write) => self.write_or_abort(&write, stop),
-            Task::Remove(group) => self
+            SnapshotTask::Write(write) => self.write_or_abort(&write, stop),
+            SnapshotTask::Remove(group) => self
                 .remove(|its_group, _| its_group == group, stop)
                 .and_then(|()| sync_directory(&self.directory))
                 .map(|()| Input::SnapshotsRemoved { group }),
@@ -108,7 +105,7 @@ impl SnapshotFiles {
         let began = clock.now();
         file.append(offset, bytes)?;
         if !last {
-            stop.sleep(clock.now().since(began).min(PAUSE_MAX));
+            stop.sleep(clock.now().since(began).min(WRITE_PAUSE_MAX));
             return Ok(());
         }
         file.finish()?;

@@ -8,7 +8,7 @@ use sunstar_base::{CoreId, Index, Micros};
 use sunstar_wal::{LogConfig, LogOwner};
 
 use super::creation::ZERO_CHUNK_BYTES;
-use super::removal::STEP_BYTES;
+use super::removal::CHUNK_BYTES;
 use super::*;
 use crate::data_dir::{Progress, recover};
 use crate::system::{CancelFlag, Completion, Features, WaitParams};
@@ -18,10 +18,10 @@ const SEGMENT_BYTES: u64 = (ZERO_CHUNK_BYTES + 3 * BLOCK) as u64;
 /// Runs `test` with a disk in a directory of its own.
 fn with_disk(test: impl FnOnce(&Path, Disk)) {
     let directory = sunstar_testbed::machine::directory_on_disk();
-    test(directory.path(), open(directory.path(), &[]));
+    test(directory.path(), open_disk(directory.path(), &[]));
 }
 
-fn open(path: &Path, segments: &[SegmentId]) -> Disk {
+fn open_disk(path: &Path, segments: &[SegmentId]) -> Disk {
     Disk::open(path, SEGMENT_BYTES, true, segments, &Notifier::new().unwrap()).unwrap()
 }
 
@@ -40,9 +40,9 @@ fn prepare_and_wait(disk: &mut Disk, wanted: SegmentId) {
 }
 
 /// Carries out the queued writes and reads on a small ring.
-fn run_transfers(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
+fn run_file_io(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
     let (mut ring, mut completions) = (Ring::for_test(Features::ALL), Vec::new());
-    let mut left = disk.queued_transfers.len();
+    let mut left = disk.queued_file_io.len();
     disk.submit(&mut ring);
     while left > 0 {
         ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
@@ -59,7 +59,7 @@ fn run_transfers(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
 
 fn complete_writes(disk: &mut Disk) -> Vec<u64> {
     let mut writes = Vec::new();
-    run_transfers(disk, |input| match input {
+    run_file_io(disk, |input| match input {
         Input::LogWritten { write_id } => writes.push(write_id.0),
         other => panic!("{other:?}"),
     });
@@ -104,7 +104,7 @@ fn removing_a_segment_frees_its_disk_space() {
 #[test]
 fn file_is_renamed_before_it_is_truncated() {
     with_disk(|path, _| {
-        let (name, length) = ("4-10.snap", 3 * STEP_BYTES + 5);
+        let (name, length) = ("4-10.snap", 3 * CHUNK_BYTES + 5);
         File::create(path.join(name)).and_then(|file| file.set_len(length)).expect("room");
         let file = File::open(path.join(name)).unwrap();
         thread::scope(|scope| {
@@ -114,7 +114,7 @@ fn file_is_renamed_before_it_is_truncated() {
                 assert!(file.metadata().unwrap().len() == length || !path.join(name).exists());
             }
         });
-        assert_eq!(file.metadata().unwrap().len(), STEP_BYTES, "it was shortened by whole steps");
+        assert_eq!(file.metadata().unwrap().len(), CHUNK_BYTES, "it was shortened by whole steps");
         assert_eq!(fs::read_dir(path).unwrap().count(), 0);
     });
 }
@@ -136,9 +136,9 @@ fn prepared_segment_has_full_length_and_stores_writes() {
         assert!(found[zeroes.len() - bytes.len()..] == bytes, "the bytes are in the file");
         assert_eq!(found.len(), zeroes.len(), "and it has not grown");
 
-        let mut reopened = open(path, &[segment]);
+        let mut reopened = open_disk(path, &[segment]);
         reopened.read(LogRead { read_id: 10, segment, offset, length: bytes.len() });
-        run_transfers(&mut reopened, |input| {
+        run_file_io(&mut reopened, |input| {
             assert!(matches!(input, Input::LogReadDone { id: 10, bytes: read } if read == bytes));
         });
     });
@@ -152,7 +152,7 @@ fn first_segment_exists_before_the_disk_is_opened() {
         let metadata = fs::metadata(path.join(segment_name(segment))).expect("there");
         assert_eq!(metadata.len(), SEGMENT_BYTES);
         assert!(metadata.blocks() * 512 >= SEGMENT_BYTES, "all of it is allocated");
-        let mut disk = open(path, &[segment]);
+        let mut disk = open_disk(path, &[segment]);
         let write = LogWrite { write_id: WriteId(1), segment, offset: 0, bytes: vec![1; BLOCK] };
         disk.write(write);
         assert_eq!(complete_writes(&mut disk), [1]);

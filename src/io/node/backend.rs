@@ -18,7 +18,7 @@ const MEMLOCK_ATTEMPTS: u32 = 25;
 ///
 /// # Errors
 /// If `io_uring` is required but unavailable.
-pub(super) fn choose(wanted: IoBackend) -> Result<IoBackend, PreflightError> {
+pub(super) fn choose_backend(wanted: IoBackend) -> Result<IoBackend, PreflightError> {
     raise_memlock();
     if wanted == IoBackend::Epoll {
         tracing::info!("running on epoll, as --io-backend says");
@@ -64,7 +64,7 @@ fn retry_on_memlock<T>(
     let explain = |error| match Errno::from_io_error(&error) {
         Some(Errno::NOSYS) => PreflightError::IoUringMissing,
         Some(Errno::PERM | Errno::ACCESS) => PreflightError::IoUringForbidden,
-        Some(Errno::NOMEM) => PreflightError::Memlock { limit: memlock_limit() },
+        Some(Errno::NOMEM) => PreflightError::MemlockLimit { limit: memlock_limit() },
         _ => PreflightError::IoUring(error),
     };
     let attempts = if wanted == IoBackend::Auto { MEMLOCK_ATTEMPTS } else { RETRY_ATTEMPTS };

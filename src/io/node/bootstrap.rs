@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_base::{AlignedBuf, Incarnation, NodeId};
-use sunstar_peering::{Bootstrap, Cluster, Founding, InitialState, NewCluster, StartMode};
+use sunstar_peering::{Bootstrap, Cluster, FoundingConfig, InitialState, NewCluster, StartMode};
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_tls::{HANDSHAKE_BYTE, Stream};
 use sunstar_wire::WireError;
-use sunstar_wire::frame::{Frame, PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::frame::{Frame, PROTOCOL_VERSION, Scanned, scan};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
 use super::error::RunError;
@@ -35,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The maximum number of inbound handshakes read concurrently. Others wait in the listen queue.
 const HANDSHAKES_MAX: usize = 64;
 
-enum Event {
+enum DiscoveryEvent {
     HelloReceived(PeerHello),
     ReplyReceived(NodeId, String, Result<PeerHelloReply, String>),
 }
@@ -47,23 +47,23 @@ enum Event {
 pub(super) fn discovery_settings(
     config: &NodeConfig,
     directory: &LockedDir,
-) -> Result<Option<Founding>, RunError> {
+) -> Result<Option<FoundingConfig>, RunError> {
     let Some(founding) = config.founding else { return Ok(None) };
     if !directory.is_formatted() {
         return Ok(Some(founding));
     }
     // An initial node that rejoined with a new disk knows its peers only from the stored map.
     let lacks_map = config.initial_groups == 0 && StoredMap::read(&config.data_dir)?.is_none();
-    Ok(lacks_map.then_some(Founding { state: InitialState::Existing, ..founding }))
+    Ok(lacks_map.then_some(FoundingConfig { state: InitialState::Existing, ..founding }))
 }
 
 /// Waits until the node knows its cluster, and returns `config` with that cluster's identity, groups and map.
 ///
 /// # Errors
 /// If the cluster does not match the settings, or a thread cannot be spawned.
-pub(super) fn run(
+pub(super) fn discover_cluster(
     mut config: NodeConfig,
-    founding: Founding,
+    founding: FoundingConfig,
     peer_port: &TcpListener,
     starting: &Reporter,
     clock: Clock,
@@ -84,13 +84,13 @@ pub(super) fn run(
             threads::spawn("inquiry", move || {
                 let reply = exchange_hello(&address, &inquiry, &security);
                 let reply = reply.map_err(|error| format!("{address}: {error}"));
-                _ = report.send(Event::ReplyReceived(inquiry.wanted_node, address, reply));
+                _ = report.send(DiscoveryEvent::ReplyReceived(inquiry.wanted_node, address, reply));
             })?;
         }
         for event in events.recv_timeout(POLL_INTERVAL).into_iter().chain(events.try_iter()) {
             match event {
-                Event::HelloReceived(hello) => bootstrap.handle_hello(clock.now(), hello),
-                Event::ReplyReceived(node, address, reply) => {
+                DiscoveryEvent::HelloReceived(hello) => bootstrap.handle_hello(clock.now(), hello),
+                DiscoveryEvent::ReplyReceived(node, address, reply) => {
                     bootstrap.handle_reply(clock.now(), node, &address, reply);
                 }
             }
@@ -121,11 +121,11 @@ fn complete_config(
         groups: config.initial_groups,
         random: config.version_max.rules().draws_identity().then_some(random),
     };
-    let Cluster { cluster, founding, groups, map, .. } =
+    let Cluster { cluster, founding_config, groups, map, .. } =
         bootstrap.cluster(origin, blueprint, decode_map).map_err(io::Error::other)?;
     Ok(NodeConfig {
         cluster,
-        founding: Some(founding),
+        founding: Some(founding_config),
         shard_map: map,
         initial_groups: groups,
         ..config
@@ -154,16 +154,16 @@ pub(super) fn dial_founder(
         cluster: config.cluster,
         node: config.node,
         incarnation,
-        smp: config.cores(),
+        smp: config.core_count(),
         wanted_node: founder.id,
-        purpose: PeerPurpose::Detector,
+        purpose: PeerPurpose::FailureDetector,
         epoch: map.epoch,
         address: map.node(config.node).map(|me| me.peer_address.clone()),
         ..PeerHello::default()
     };
     let call = move || {
         loop {
-            pause();
+            sleep_before_retry();
             if progress.is_loaded()
                 || exchange_hello(&founder.peer_address, &hello, &security).is_ok()
             {
@@ -175,14 +175,14 @@ pub(super) fn dial_founder(
 }
 
 #[expect(clippy::disallowed_methods, reason = "the cores do not run yet, and tell nobody")]
-fn pause() {
+fn sleep_before_retry() {
     std::thread::sleep(RETRY_DELAY);
 }
 
 fn accept_peers(
     peer_port: &TcpListener,
     security: &Security,
-    report: &Sender<Event>,
+    report: &Sender<DiscoveryEvent>,
     calls: &mut Vec<JoinHandle<()>>,
 ) -> io::Result<()> {
     calls.retain(|call| !call.is_finished());
@@ -191,7 +191,7 @@ fn accept_peers(
     {
         let (security, report) = (security.clone(), report.clone());
         calls.push(threads::spawn("call", move || match read_hello(stream, &security) {
-            Ok(hello) => _ = report.send(Event::HelloReceived(hello)),
+            Ok(hello) => _ = report.send(DiscoveryEvent::HelloReceived(hello)),
             Err(error) => tracing::debug!(%address, %error, "peer connection closed"),
         })?);
     }
@@ -221,7 +221,7 @@ fn exchange_hello(
     }
     let stream = connected?;
     set_timeouts(&stream)?;
-    let mut stream: Box<dyn Stream> = match security.outgoing() {
+    let mut stream: Box<dyn Stream> = match security.outbound_tls() {
         Some(tls) => tls.connect(address)?.over(stream),
         None => Box::new(stream),
     };
@@ -245,7 +245,7 @@ fn read_frame<T>(
 ) -> io::Result<T> {
     let (mut received, mut bytes) = (AlignedBuf::new(), [0; 4_096]);
     loop {
-        if let Scan::Frame(frame) = scan(&received, body_max).map_err(io::Error::other)? {
+        if let Scanned::Frame(frame) = scan(&received, body_max).map_err(io::Error::other)? {
             return parse(&frame).map_err(io::Error::other);
         }
         match stream.read(&mut bytes)? {

@@ -30,7 +30,6 @@ const ENTRY_CACHE_BYTES: u64 = 32 << 20;
 /// KiB chunks raised the latency of other slots by up to 2x.
 const MIGRATION_CHUNK_BYTES: usize = 64 << 10;
 
-/// The inputs needed to start a core's thread.
 pub(super) struct CoreStartup {
     pub(super) id: CoreId,
     pub(super) node: Arc<Node>,
@@ -93,7 +92,7 @@ impl CoreStartup {
 
     fn read_log(&self) -> Result<RecoveredFiles, RunError> {
         let (node, core) = (&self.node, self.id);
-        let progress = &node.startup.progress;
+        let progress = &node.startup_reporter.progress;
         recover(&self.directory, node.superblock.log_config(core), progress)
             .map_err(|source| RunError::RecoverFiles { core, source })
     }
@@ -101,7 +100,7 @@ impl CoreStartup {
     /// Creates the first segment of an empty log. Until it exists, clients wait and the node reports the reason.
     fn create_log(&self, found: &mut RecoveredFiles) -> io::Result<()> {
         let node = &self.node;
-        let progress = &node.startup.progress;
+        let progress = &node.startup_reporter.progress;
         progress.start_log_creation();
         let segment = SegmentId(0);
         let NodeConfig { segment_bytes, zeroes_segments, .. } = node.config;
@@ -117,7 +116,7 @@ impl CoreStartup {
     /// Restores the core's snapshots, and builds its reactor from them and the log.
     fn recover(&self, found: &mut RecoveredFiles, began: Time) -> Result<Reactor, RunError> {
         let (node, core) = (&self.node, self.id);
-        let progress = &node.startup.progress;
+        let progress = &node.startup_reporter.progress;
         let config = ReactorConfig {
             log_writes_in_flight_max: self.writes_in_flight,
             ..reactor_config(&node.config, &node.superblock, &node.clock, core)
@@ -136,14 +135,14 @@ impl CoreStartup {
         reactor.step(node.clock.now(), Input::CapClusterVersion { version_max });
         reactor.step(node.clock.now(), Input::LimitFullMesh { nodes_max: FIRST_NODES_MAX });
         if node.config.consolidates_slots() {
-            reactor.step(node.clock.now(), Input::GatherSlotsAtBootstrap);
+            reactor.step(node.clock.now(), Input::ConcentrateSlotsAtBootstrap);
         }
         reactor.step(
             node.clock.now(),
             Input::SuperviseAtFirstStart { auto_balance: node.config.auto_balance },
         );
         reactor.step(node.clock.now(), Input::UsersLoaded { table: &self.users });
-        let replay = reactor.replay();
+        let replay = reactor.replay_progress();
         let state = if replay.rest == 0 { "recovered" } else { "loaded: the log is applied next" };
         tracing::info!(
             %core,
@@ -162,7 +161,7 @@ impl CoreStartup {
         );
         progress.record_replay(core, replay);
         if replay.rest == 0 {
-            node.startup.core_recovered(node.config.node);
+            node.startup_reporter.core_recovered(node.config.node);
         }
         progress.core_loaded();
         Ok(reactor)
@@ -179,7 +178,6 @@ impl CoreStartup {
     }
 }
 
-/// The settings of a core's reactor.
 pub(super) fn reactor_config(
     config: &NodeConfig,
     superblock: &Superblock,
@@ -192,11 +190,11 @@ pub(super) fn reactor_config(
         node: config.node,
         incarnation,
         core,
-        smp: config.cores(),
+        smp: config.core_count(),
         shard_map: config.shard_map.clone(),
         // The seed differs in every run, so that election timeouts do not keep colliding.
-        seed: clock.wall_offset() ^ incarnation.0.rotate_left(u32::from(core.0)),
-        wall_offset: clock.wall_offset(),
+        seed: clock.wall_clock_offset() ^ incarnation.0.rotate_left(u32::from(core.0)),
+        wall_offset: clock.wall_clock_offset(),
         election_timeout: config.election_timeout,
         heartbeat_interval: config.heartbeat_interval,
         lease: (config.lease_drift_percent > 0)
@@ -207,6 +205,6 @@ pub(super) fn reactor_config(
         live_segments_max: LIVE_SEGMENTS_MAX,
         entries_memory_max: ENTRY_CACHE_BYTES,
         memory_max: config.memory_bytes,
-        piece_bytes: MIGRATION_CHUNK_BYTES,
+        slot_chunk_bytes: MIGRATION_CHUNK_BYTES,
     }
 }

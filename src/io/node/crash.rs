@@ -9,7 +9,7 @@ use crate::system::fatal_signals::on_fatal_signal;
 
 /// Installs hooks that log any panic and abort the process, because a dead core would leave its groups in an unknown state.
 pub(super) fn report_crashes() {
-    on_fatal_signal(report_entry);
+    on_fatal_signal(report_current_entry);
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         tracing::error!(panic = %info, "bug: the process stops");
@@ -21,7 +21,7 @@ pub(super) fn report_crashes() {
 /// Reports the entry that the crashing thread was applying. Runs in a signal handler. Logging needs the heap, which may
 /// be exhausted or corrupt, so the essentials are first written to stderr without allocating. Trying to log afterwards
 /// is harmless, as the process ends anyway.
-fn report_entry(signal: i32) {
+fn report_current_entry(signal: i32) {
     let Some(entry) = CurrentEntry::take() else { return };
     // There is nowhere to report a failed write to stderr.
     _ = write_to_stderr(&entry);

@@ -13,7 +13,7 @@ use sunstar_base::Micros;
 use sunstar_base::collections::ColdSort;
 use sunstar_wal::BLOCK;
 
-use super::file_system::create_durable;
+use super::file_system::create_durable_file;
 use crate::data_dir::{DataDirError, create_directory, replace_file};
 use crate::system::{BlockMemory, Clock};
 
@@ -47,7 +47,7 @@ pub(super) struct WriteStats {
 impl DiskProfile {
     /// Measures durable block overwrites of a temporary file in `directory` for `duration`.
     pub(super) fn measure(directory: &Path, duration: Micros) -> io::Result<Self> {
-        let file = tempfile::Builder::new().make_in(directory, create_durable)?.into_file();
+        let file = tempfile::Builder::new().make_in(directory, create_durable_file)?.into_file();
         let (mut memory, length) =
             (BlockMemory::default(), BYTES_PER_WRITER * LOG_WRITES_IN_FLIGHT_MAX);
         memory.ensure_len(length);

@@ -92,7 +92,7 @@ fn overlay_upper_dir<'a>(mounts: &'a str, directory: &Path) -> Option<&'a Path> 
 }
 
 /// Creates an empty file whose writes are durable, like those to a log segment.
-pub(super) fn create_durable(path: &Path) -> io::Result<File> {
+pub(super) fn create_durable_file(path: &Path) -> io::Result<File> {
     disable_copy_on_write(&File::create_new(path)?);
     direct_io::open(File::options().write(true), libc::O_DSYNC, path)
 }
@@ -101,7 +101,7 @@ pub(super) fn create_durable(path: &Path) -> io::Result<File> {
 fn probe_write_path(path: &Path) -> io::Result<WritePath> {
     // A crash may have left the probe file behind.
     let _ = fs::remove_file(path);
-    let (mut file, mut memory) = (create_durable(path)?, BlockMemory::default());
+    let (mut file, mut memory) = (create_durable_file(path)?, BlockMemory::default());
     direct_io::allocate(&file, 2 * BLOCK as u64)?;
     memory.ensure_len(BLOCK);
     file.write_all(&memory[..BLOCK])?;

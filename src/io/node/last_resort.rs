@@ -14,7 +14,6 @@ use sunstar_base::{Micros, Time};
 use crate::ring::{Node, SHUTDOWN_TIME_MAX};
 use crate::system::threads;
 
-/// How often the watchdog checks whether the shutdown is overdue.
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time that cores may take to stop beyond their own timeouts.
@@ -32,14 +31,14 @@ pub(super) fn start_watchdog(node: Arc<Node>) -> io::Result<()> {
     let wait = move || {
         loop {
             exit_if_overdue(&node, since);
-            pause();
+            watchdog_sleep();
         }
     };
     threads::spawn("last resort", wait).map(drop)
 }
 
 fn exit_if_overdue(node: &Node, since: Time) {
-    let progress = &node.startup.progress;
+    let progress = &node.startup_reporter.progress;
     if progress.no_core_loaded() {
         tracing::info!("stopped before any core had recovered");
         process::exit(0);
@@ -62,6 +61,6 @@ fn stop_timeout(election_timeout: Micros) -> Micros {
 }
 
 #[expect(clippy::disallowed_methods, reason = "cores that hang tell nobody")]
-fn pause() {
+fn watchdog_sleep() {
     thread::sleep(WATCHDOG_INTERVAL);
 }

@@ -6,7 +6,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, GroupId};
 use sunstar_placement::ShardMap;
 use sunstar_raft::ForceError;
-use sunstar_reactor::{Effects, Offline, Override, Survivor};
+use sunstar_reactor::{Effects, Offline, Survivor, VoterOverride};
 
 use super::core_start::reactor_config;
 use super::error::RunError;
@@ -55,7 +55,7 @@ impl OfflineNode {
         let data_dir = DataDir::open_formatted(&config)?;
         config.shard_map =
             newer_map(load_map(&config.data_dir, config.cluster)?, &config.shard_map);
-        config.smp = usize::from(data_dir.cores());
+        config.smp = usize::from(data_dir.core_count());
         config.segment_bytes = data_dir.segment_bytes();
         Ok(Self { config, data_dir, clock: Clock::start() })
     }
@@ -71,7 +71,7 @@ impl OfflineNode {
     /// If a core's data cannot be read.
     pub fn surviving_replicas(&self) -> Result<Vec<Survivor>, RecoverQuorumError> {
         let mut survivors = Vec::new();
-        for core in (0..self.config.cores()).map(CoreId) {
+        for core in (0..self.config.core_count()).map(CoreId) {
             survivors.extend(self.recover(core)?.survivors());
         }
         survivors.cold_sort_by_key(|survivor| survivor.group);
@@ -88,11 +88,11 @@ impl OfflineNode {
     pub fn force_voters(
         &self,
         group: GroupId,
-        forcing: &Override,
+        forcing: &VoterOverride,
     ) -> Result<Survivor, RecoverQuorumError> {
-        let core = ShardMap::home_core(group, self.config.cores());
+        let core = ShardMap::home_core(group, self.config.core_count());
         let mut offline = self.recover(core)?;
-        let forced = offline.force(group, forcing);
+        let forced = offline.force_voters(group, forcing);
         let forced = forced.map_err(|source| RecoverQuorumError::ForceVoters { group, source })?;
         let directory = self.data_dir.layout().core_dir(core.0);
         while !offline.is_durable() {

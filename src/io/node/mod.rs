@@ -37,7 +37,7 @@ use super::data_dir::{
     DataDir, DataDirError, LockedDir, PeersFile, StoredMap, check_no_rival, create_directory,
     load_map, merge_stored_skips, migrate, newer_map, read_users,
 };
-use super::ring::{CoreWaker, Listeners, Node, mesh};
+use super::ring::{CoreWaker, Listeners, Node, connect_cores};
 use super::starting::{Ports, Reporter};
 use super::system::{Clock, is_disk_full};
 
@@ -45,10 +45,10 @@ use super::system::{Clock, is_disk_full};
 ///
 /// # Errors
 /// If the node could not start.
-pub fn preflight(config: &NodeConfig) -> Result<(), PreflightError> {
+pub fn run_preflight(config: &NodeConfig) -> Result<(), PreflightError> {
     check_settings(config)?;
     check_system(config)?;
-    backend::choose(config.io_backend)?;
+    backend::choose_backend(config.io_backend)?;
     create_directory(&config.data_dir)?;
     check_disk(&config.data_dir)?;
     DataDir::check(config)?;
@@ -73,7 +73,9 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
 /// As for [`run`].
 pub fn run_skipping_commands(config: NodeConfig, skipped: &[CommandId]) -> Result<(), RunError> {
     crash::report_crashes();
-    serve(config, skipped, |node| signals::watch(node).map(|handle| move || handle.close()))
+    serve(config, skipped, |node| {
+        signals::watch_stop_signals(node).map(|handle| move || handle.close())
+    })
 }
 
 /// Runs a node until it is stopped. `started` receives the node as a handle for stopping it, and returns a cleanup
@@ -85,7 +87,7 @@ fn serve<F: FnOnce()>(
 ) -> Result<(), RunError> {
     check_settings(&config)?;
     check_system(&config)?;
-    config.io_backend = backend::choose(config.io_backend)?;
+    config.io_backend = backend::choose_backend(config.io_backend)?;
     create_directory(&config.data_dir)?;
     let write_path = check_disk(&config.data_dir)?;
     if write_path == WritePath::PageCache {
@@ -105,7 +107,7 @@ fn serve<F: FnOnce()>(
     if let Some(founding) = bootstrap::discovery_settings(&config, &locked)? {
         early_signals = Some(signals::exit_on_signal()?);
         let peer_port = listeners.peer.as_ref().expect("no core has taken it");
-        config = bootstrap::run(config, founding, peer_port, &starting, clock)?;
+        config = bootstrap::discover_cluster(config, founding, peer_port, &starting, clock)?;
     }
     let data_dir = locked.open(&config)?;
     let config = with_stored_map(config)?;
@@ -117,7 +119,7 @@ fn serve<F: FnOnce()>(
     let data_dir = migrate(&config, data_dir, &starting.progress)?;
     let sleepers =
         (0..config.smp).map(|_| CoreWaker::new()).collect::<io::Result<Arc<[CoreWaker]>>>()?;
-    let meshes = mesh(&sleepers);
+    let meshes = connect_cores(&sleepers);
     let node = Arc::new(Node::new(config, &data_dir, clock, starting, sleepers));
     log_startup(&node, &listeners);
     let finished = started(node.clone())?;

@@ -40,7 +40,7 @@ pub enum PreflightError {
          `ulimit -l unlimited`, LimitMEMLOCK=infinity in a systemd unit, or `--ulimit memlock=-1` \
          for a container"
     )]
-    Memlock {
+    MemlockLimit {
         /// The bytes that may be locked.
         limit: u64,
     },
@@ -167,7 +167,9 @@ pub(super) fn with_retries<T>(
 ) -> Result<T, PreflightError> {
     for _ in 1..attempts {
         match attempt() {
-            Err(PreflightError::AddressInUse { .. } | PreflightError::Memlock { .. }) => pause(),
+            Err(PreflightError::AddressInUse { .. } | PreflightError::MemlockLimit { .. }) => {
+                sleep_before_retry()
+            }
             settled => return settled,
         }
     }
@@ -175,7 +177,7 @@ pub(super) fn with_retries<T>(
 }
 
 #[expect(clippy::disallowed_methods, reason = "nothing runs yet, and the kernel tells nobody")]
-fn pause() {
+fn sleep_before_retry() {
     std::thread::sleep(RETRY_DELAY);
 }
 
@@ -193,7 +195,6 @@ fn try_listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, Pr
     })
 }
 
-/// Checks that the settings make sense together.
 pub(super) fn check_settings(config: &NodeConfig) -> Result<(), PreflightError> {
     let wrong = |text: String| Err(PreflightError::InvalidSetting(text));
     if config.smp == 0 || config.smp > CORES_MAX {

@@ -19,7 +19,7 @@ const EXIT_INTERRUPTED: i32 = 130;
 ///
 /// # Errors
 /// If the thread or the signal handler cannot be set up.
-pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
+pub(super) fn watch_stop_signals(node: Arc<Node>) -> io::Result<Handle> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let handle = signals.handle();
     threads::spawn("signals", move || {
@@ -28,7 +28,7 @@ pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
                 process::exit(EXIT_INTERRUPTED);
             }
             tracing::info!(signal, "stopping; a second signal stops at once");
-            service_manager::stopping();
+            service_manager::notify_stopping();
             node.stop();
             if let Err(error) = last_resort::start_watchdog(node.clone()) {
                 tracing::warn!(%error, "nobody sees to it that the node stops in time");

@@ -12,7 +12,7 @@ use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation};
 use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_wal::SEGMENT_BYTES_MIN;
 use sunstar_wire::client::encode_open_session;
-use sunstar_wire::frame::{FrameKind, PROTOCOL_VERSION, Scan, append_frame, scan};
+use sunstar_wire::frame::{FrameKind, PROTOCOL_VERSION, Scanned, append_frame, scan};
 use sunstar_wire::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping,
 };
@@ -24,7 +24,6 @@ struct TestNode {
     config: NodeConfig,
     node: Arc<Node>,
     thread: JoinHandle<Result<(), RunError>>,
-    /// The temporary data directory, which is removed after the test.
     directory: Option<tempfile::TempDir>,
 }
 
@@ -32,7 +31,7 @@ impl TestNode {
     /// Starts node n1 of a two-node cluster whose other node is absent.
     fn start() -> Self {
         let directory = sunstar_testbed::machine::directory_on_disk();
-        let config = config(directory.path().join("data"));
+        let config = test_config(directory.path().join("data"));
         let mut served = Self::start_with(config);
         served.directory = Some(directory);
         served
@@ -52,7 +51,7 @@ impl TestNode {
             panic!("it does not start: {:?}", thread.join());
         };
         // Until the cores are loaded, the node's ports only report recovery progress.
-        while !node.startup.progress.is_loaded() {
+        while !node.startup_reporter.progress.is_loaded() {
             thread::yield_now();
         }
         Self { config, node, thread, directory: None }
@@ -78,7 +77,7 @@ fn free_address() -> SocketAddr {
     listener.local_addr().expect("bound")
 }
 
-fn config(data_dir: PathBuf) -> NodeConfig {
+fn test_config(data_dir: PathBuf) -> NodeConfig {
     let node = |id| NodeInfo {
         id: NodeId(id),
         client_address: "127.0.0.1:1".to_owned(),
@@ -96,7 +95,6 @@ fn config(data_dir: PathBuf) -> NodeConfig {
     }
 }
 
-/// A test connection to the node.
 struct Connection {
     stream: TcpStream,
     received: AlignedBuf,
@@ -118,7 +116,7 @@ impl Connection {
     fn receive(&mut self) -> Option<AlignedBuf> {
         loop {
             let scanned = scan(&self.received, HANDSHAKE_BODY_MAX).expect("the node speaks well");
-            if let Scan::Frame(frame) = scanned {
+            if let Scanned::Frame(frame) = scanned {
                 let length = frame.bytes.len();
                 let copy = AlignedBuf::copy_of(frame.bytes);
                 self.received.consume(length);
@@ -163,7 +161,7 @@ impl Connection {
             wanted_core: CoreId(0),
             smp: 1,
             wanted_node: NodeId(1),
-            purpose: PeerPurpose::Detector,
+            purpose: PeerPurpose::FailureDetector,
             epoch: 1,
             address: None,
         };
@@ -182,7 +180,7 @@ impl Connection {
 
 fn with_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&sunstar_wire::frame::Frame<'_>) -> T) -> T {
     match scan(bytes, HANDSHAKE_BODY_MAX) {
-        Ok(Scan::Frame(frame)) => read(&frame),
+        Ok(Scanned::Frame(frame)) => read(&frame),
         other => panic!("not a frame: {other:?}"),
     }
 }
@@ -215,7 +213,7 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
 )]
 fn client_that_connects_before_the_cores_run_is_accepted() {
     let directory = sunstar_testbed::machine::directory_on_disk();
-    let config = NodeConfig { smp: 8, ..config(directory.path().join("data")) };
+    let config = NodeConfig { smp: 8, ..test_config(directory.path().join("data")) };
     let (address, mut client) = (config.client_addr, None);
     let served = serve(config, &[], |node| {
         // The first running core passes these connections to cores that are still starting.
@@ -291,7 +289,7 @@ fn peer_incarnation_is_remembered_across_restarts() {
     let again = TestNode::start_with(config);
     assert!(again.peer().greet_peer(other).refusal.is_some(), "it remembers");
     let to_core_1 = |hello: &mut PeerHello| {
-        hello.purpose = PeerPurpose::Link;
+        hello.purpose = PeerPurpose::ReplicaLink;
         hello.wanted_core = CoreId(1);
     };
     assert_eq!(again.peer().greet_peer(to_core_1).refusal, None);

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use sunstar_admin::{Detail, HostNames, IdentityResult, MapCopy, MemberIdentity, Query};
+use sunstar_admin::{Detail, EncodableShardMap, HostNames, IdentityResult, MemberIdentity, Query};
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, Incarnation, NodeId};
 use sunstar_metrics::{
@@ -47,17 +47,17 @@ impl Core {
             }
             Query::HandshakeFailed => self.auth.handshakes.failure_count += 1,
             Query::Status { detail, responder: asker } => {
-                let ticket = self.queries().reports.register((asker, Vec::new()));
+                let ticket = self.queries().pending_reports.register((asker, Vec::new()));
                 self.mesh.broadcast(|| MeshMessage::StatusRequest { ticket, detail });
-                let report = self.report(detail);
+                let report = self.status_report(detail);
                 self.collect_report(ticket, report);
             }
             Query::Membership { group, operation, author, reply: asker } => {
-                let ticket = self.queries().operations.register(asker);
+                let ticket = self.queries().pending_operations.register(asker);
                 if let Some(author) = author {
                     self.record_change_author(ticket, group, author);
                 }
-                match ShardMap::home_core(group, self.node.config.cores()) {
+                match ShardMap::home_core(group, self.node.config.core_count()) {
                     home if home == self.id => {
                         self.step(Input::AdminGroup { ticket, group, operation });
                     }
@@ -67,14 +67,14 @@ impl Core {
                 }
             }
             Query::Placement { operation, author, responder: asker } => {
-                let ticket = self.queries().operations.register(asker);
+                let ticket = self.queries().pending_operations.register(asker);
                 self.ask_master(ticket, MasterRequest::Govern { author: Some(author), operation });
             }
             Query::Report(request, asker) => {
-                let ticket = self.queries().operations.register(asker);
+                let ticket = self.queries().pending_operations.register(asker);
                 self.ask_master(ticket, request);
             }
-            Query::Map(asker) => {
+            Query::ShardMap(asker) => {
                 let map = ShardMap::clone(self.peering.map());
                 asker.answer(Box::new(StoredMap { cluster: self.node.config.cluster, map }));
             }
@@ -109,8 +109,10 @@ impl Core {
             return self.mesh.send(CoreId(0), MeshMessage::AdminAnswer(Box::new(answer)));
         }
         self.handle_admin_answer(&answer);
-        if let Some(asker) =
-            self.queries.as_mut().and_then(|it| it.operations.pending.remove(&answer.ticket))
+        if let Some(asker) = self
+            .queries
+            .as_mut()
+            .and_then(|it| it.pending_operations.pending.remove(&answer.ticket))
         {
             asker.answer(answer.answer);
         }
@@ -121,14 +123,14 @@ impl Core {
         if self.id != CoreId(0) {
             self.mesh.send(CoreId(0), MeshMessage::AdminQueryDropped(ticket));
         } else if let Some(questions) = &mut self.queries {
-            questions.operations.pending.remove(&ticket);
+            questions.pending_operations.pending.remove(&ticket);
         }
     }
 
     /// Collects one core's status report, and responds once all cores have reported.
     pub(super) fn collect_report(&mut self, ticket: u64, report: CoreReport) {
-        let cores = self.mesh.cores();
-        let pending = &mut self.queries().reports.pending;
+        let cores = self.mesh.core_count();
+        let pending = &mut self.queries().pending_reports.pending;
         let Some((asker, mut reports)) = pending.remove(&ticket) else { return };
         reports.push(report);
         if reports.len() < cores {
@@ -139,9 +141,8 @@ impl Core {
         }
     }
 
-    /// This core's report for the status and the metrics.
-    pub(super) fn report(&mut self, detail: Detail) -> CoreReport {
-        let usage =
+    pub(super) fn status_report(&mut self, detail: Detail) -> CoreReport {
+        let slot_usage =
             if detail == Detail::Usage { self.reactor.take_usage() } else { CoreUsage::default() };
         CoreReport {
             status: self.reactor.status(detail == Detail::Hashes),
@@ -151,9 +152,9 @@ impl Core {
             client_buffers_bytes: self.sockets.buffers.client_bytes(),
             client_buffers_max: self.client_bytes_max,
             link_buffers_bytes: self.sockets.buffers.peer_bytes(),
-            stalls: self.ticks.stalls(),
+            stalls: self.ticks.stall_count(),
             stall_max_ms: self.ticks.longest_gap_ms(),
-            meters: CoreMetrics { usage, ..self.collect_metrics() },
+            meters: CoreMetrics { slot_usage, ..self.collect_metrics() },
         }
     }
 
@@ -172,7 +173,7 @@ impl Core {
             cluster: format!("{:016x}", config.cluster.0),
             incarnation: self.node.superblock.incarnation,
             version: env!("CARGO_PKG_VERSION"),
-            smp: config.cores(),
+            smp: config.core_count(),
             version_at_hand: self.reactor.imminent_version(self.node.clock.now()),
             uptime_s: self.node.clock.uptime_seconds(),
             epoch: map.epoch,
@@ -185,7 +186,7 @@ impl Core {
             security: self.security_report(&cores),
             keys,
             outlook,
-            awaits_gathering: self.reactor.awaits_gathering(),
+            awaits_gathering: self.reactor.awaits_packing(),
             map,
             cores,
         }
@@ -257,7 +258,7 @@ impl Core {
     }
 }
 
-impl MapCopy for StoredMap {
+impl EncodableShardMap for StoredMap {
     fn encode(&self) -> Vec<u8> {
         self.encode()
     }

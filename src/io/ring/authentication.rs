@@ -29,7 +29,6 @@ pub(super) struct Authentication {
     pub(super) deferred_queries: Vec<Query>,
     /// The group and requesting user of each pending membership change, by request ID.
     pub(super) change_authors: VecMap<u64, (GroupId, String)>,
-    /// Whether the warning about a missing password has been logged.
     pub(super) warned_no_password: bool,
     /// Whether the configured password has been compared with the stored users.
     pub(super) has_compared_password: bool,
@@ -63,7 +62,7 @@ impl Authentication {
         Self {
             security: Arc::new(security.clone()),
             // The user table is considered outdated until the reactor's first turn reports the stored one.
-            acl: Rc::new(Acl::new(security.policy, Freshness::Outdated).into()),
+            acl: Rc::new(Acl::new(security.auth_policy, Freshness::Outdated).into()),
             logins: Map::default(),
             handshakes: Handshakes::default(),
             user_editor: Editor::new(acl_lookup, random),

@@ -28,7 +28,6 @@ const CLIENT_LIMIT_MIN: u64 = 32 << 20;
 /// The total unsent bytes allowed on peer links. Above it, each link is limited to an equal share.
 const LINK_BYTES_MAX: usize = 256 << 20;
 
-/// The total bytes buffered by a core's connections.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BufferTotals {
     client_bytes: Rc<Cell<usize>>,

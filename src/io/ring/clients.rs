@@ -19,15 +19,14 @@ use crate::security::Port;
 const TOO_MANY_CLIENTS: &str = "max number of clients reached";
 
 impl Core {
-    /// Accepts the connections that wait at any port.
     pub(super) fn accept(&mut self) {
         // Until all cores are loaded, the startup thread serves the administration port.
-        let not_yet = (!self.node.startup.progress.is_loaded()).then_some(Port::Admin);
+        let not_yet = (!self.node.startup_reporter.progress.is_loaded()).then_some(Port::Admin);
         let budget = self.descriptor_budget();
-        let keep = |port, Detached { stream, permit, .. }: &mut Detached| {
+        let keep = |port, Detached { stream, fd_permit, .. }: &mut Detached| {
             let has_room = budget.allows_socket(port, stream);
             if has_room && matches!(port, Port::Client | Port::Resp) {
-                *permit = self.node.fd_permits.try_acquire(1, budget);
+                *fd_permit = self.node.fd_permits.try_acquire(1, budget);
             }
             // Do not enforce the client limit on the native port yet: the handshake may reveal another node, which is
             // exempt.
@@ -35,7 +34,7 @@ impl Core {
                 Port::Client if !has_room => {
                     self.peering.client_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned()))
                 }
-                Port::Resp if permit.is_none() => {
+                Port::Resp if fd_permit.is_none() => {
                     format!("-ERR {TOO_MANY_CLIENTS}\r\n").into_bytes()
                 }
                 _ => return has_room,
@@ -54,7 +53,7 @@ impl Core {
                 }
                 // A core that is still loading would leave the connection unanswered.
                 Port::Resp if not_yet.is_none() => {
-                    self.balancer.next_core(self.peering.map(), config.node, config.cores())
+                    self.balancer.next_core(self.peering.map(), config.node, config.core_count())
                 }
                 _ => self.id,
             };
@@ -66,9 +65,8 @@ impl Core {
         }
     }
 
-    /// Begins the handshake of a new connection.
     pub(super) fn start_handshake(&mut self, handed: Detached, port: Port) {
-        let is_stranger = handed.permit.is_none();
+        let is_stranger = handed.fd_permit.is_none();
         let Some(token) = self.sockets.insert(handed, Role::Arriving(port)) else { return };
         if is_stranger {
             self.track_pending_socket(token, port);
@@ -94,7 +92,7 @@ impl Core {
 
     fn close_over_fd_limit(&mut self, token: Token) {
         if let Some(socket) = self.sockets.get(token) {
-            self.acceptor.warnings.warn_rejected(self.now, socket.address);
+            self.acceptor.warning_limiter.warn_rejected(self.now, socket.address);
         }
         self.close(token, &CloseReason::NoDescriptor);
     }
@@ -134,7 +132,7 @@ impl Core {
     pub(super) fn detach_socket(&mut self, token: Token, rest: &[u8]) -> Option<Detached> {
         self.auth.handshakes.end(token);
         if let Some(socket) = self.sockets.get(token).filter(|socket| !socket.is_drained()) {
-            self.close(token, &CloseReason::TooSlow(socket.unsent()));
+            self.close(token, &CloseReason::TooSlow(socket.unsent_bytes()));
         }
         self.sockets.detach(token, rest)
     }
@@ -170,8 +168,8 @@ impl Core {
         // node fails to log in.
         let (node_user, _) = self.auth.acl.borrow().node_credentials();
         let is_node = credentials.is_some_and(|it| it.parts().0 == node_user);
-        handed.permit.take_if(|_| is_node);
-        let has_room = is_node || handed.permit.is_some();
+        handed.fd_permit.take_if(|_| is_node);
+        let has_room = is_node || handed.fd_permit.is_some();
         let Some(token) = self.sockets.insert(handed, Role::Client) else { return };
         if !has_room {
             self.send(token, self.peering.client_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned())));

@@ -10,7 +10,7 @@ const SAMPLE_TURNS_MIN: u64 = 64;
 #[derive(Debug, Default)]
 pub(super) struct CpuContention {
     /// The event-loop turns in the current measurement, incremented by the core.
-    pub(super) turns: u64,
+    pub(super) loop_turns: u64,
     started_at: Time,
     /// The thread's total run-queue wait at the start of the measurement, if known.
     wait_at_start: Option<Micros>,
@@ -22,14 +22,14 @@ impl CpuContention {
     /// Ends a measurement if it is long enough, and returns the run-queue wait per event-loop turn. `queued` reads the
     /// thread's total wait.
     ///
-    /// While one group owns all slots the wait counts as zero: each gateway's commands then share a frame anyway.
+    /// The wait is reported as zero while one group owns all slots, because each gateway then batches its commands anyway.
     pub(super) fn maybe_measure(
         &mut self,
         now: Time,
         map: &ShardMap,
         queued: impl FnOnce() -> Option<Micros>,
     ) -> Option<Micros> {
-        if self.turns < SAMPLE_TURNS_MIN || now.since(self.started_at) < SAMPLE_TIME_MIN {
+        if self.loop_turns < SAMPLE_TURNS_MIN || now.since(self.started_at) < SAMPLE_TIME_MIN {
             return None;
         }
         let queued = self.is_multi_group(map).then(queued).flatten();
@@ -37,8 +37,8 @@ impl CpuContention {
     }
 
     fn end_measurement(&mut self, now: Time, queued: Option<Micros>) -> Micros {
-        let (before, turns) = (self.wait_at_start, self.turns);
-        (self.started_at, self.wait_at_start, self.turns) = (now, queued, 0);
+        let (before, turns) = (self.wait_at_start, self.loop_turns);
+        (self.started_at, self.wait_at_start, self.loop_turns) = (now, queued, 0);
         let waited = before.zip(queued).map_or(0, |(before, it)| it.0.saturating_sub(before.0));
         Micros(waited / turns)
     }
@@ -57,7 +57,7 @@ mod tests {
     fn wait_time_needs_two_consecutive_readings() {
         let mut contention = CpuContention::default();
         let waits = [Some(9_000), Some(29_000), None, Some(99_000), Some(99_500)].map(|queued| {
-            contention.turns += 100;
+            contention.loop_turns += 100;
             contention.end_measurement(Time(0), queued.map(Micros)).0
         });
         assert_eq!(waits, [0, 200, 0, 0, 5]);

@@ -38,7 +38,7 @@ use crate::disk::Disk;
 use crate::system::{Completion, Ring};
 
 /// The maximum size of one `read` call on a socket.
-const READ_BYTES: usize = 1 << 20;
+const SOCKET_READ_BYTES: usize = 1 << 20;
 
 pub(crate) struct Core {
     pub(super) id: CoreId,
@@ -46,11 +46,11 @@ pub(crate) struct Core {
     /// The core's current time. Never earlier than the arrival of any processed input.
     pub(super) now: Time,
     /// What to add to `now` to get the wall clock, as this core knows it.
-    pub(super) wall_offset: u64,
+    pub(super) wall_clock_offset: u64,
     pub(super) ticks: Ticks,
     pub(super) metrics: MetricCounters,
     /// Measures waiting for a CPU. `None` if the core has a dedicated CPU or is the only core.
-    pub(super) contention: Option<CpuContention>,
+    pub(super) cpu_contention: Option<CpuContention>,
 
     pub(super) reactor: Reactor,
     /// Whether the reactor has received input since its last turn ended.
@@ -96,7 +96,6 @@ pub(crate) struct Core {
     pub(super) plaintext_buffer: AlignedBuf,
 }
 
-/// The components from which a `Core` is constructed.
 pub(crate) struct CoreParts {
     pub(crate) reactor: Reactor,
     pub(crate) ring: Ring,
@@ -117,11 +116,11 @@ impl Core {
         let map = Rc::new(config.shard_map.clone());
         let settings = Settings {
             cluster: config.cluster,
-            founding: config.founding.filter(|_| config.initial_groups > 0),
+            founding_config: config.founding.filter(|_| config.initial_groups > 0),
             node: config.node,
             incarnation: node.superblock.incarnation,
             core: id,
-            smp: config.cores(),
+            smp: config.core_count(),
             election_timeout: config.election_timeout,
             resp_address: config.resp.as_ref().and_then(RespConfig::advertised_addresses),
             plain_address: config.resp.as_ref().and_then(RespConfig::sentinel_addresses),
@@ -129,16 +128,20 @@ impl Core {
         };
         mesh.register_ring(&ring)?;
         let mut read_buffer = AlignedBuf::new();
-        read_buffer.resize(READ_BYTES);
+        read_buffer.resize(SOCKET_READ_BYTES);
         let auth = Authentication::new(&config.security);
         Ok(Self {
             id,
             now: node.clock.now(),
-            wall_offset: node.clock.wall_offset(),
+            wall_clock_offset: node.clock.wall_clock_offset(),
             ticks: Ticks::default(),
             metrics: MetricCounters::default(),
-            contention: (config.overprovisioned && config.cores() > 1).then(CpuContention::default),
-            replay_state: Some(ReplayState::new(node.clock.now(), reactor.replay().rest == 0)),
+            cpu_contention: (config.overprovisioned && config.core_count() > 1)
+                .then(CpuContention::default),
+            replay_state: Some(ReplayState::new(
+                node.clock.now(),
+                reactor.replay_progress().rest == 0,
+            )),
             reactor,
             reactor_has_input: true,
             reactor_deadline: Time(0),
@@ -178,13 +181,12 @@ impl Core {
         })
     }
 
-    /// Runs the event loop until the node has stopped.
     pub(crate) fn run(mut self) {
         // Clients may already be waiting, and none can log in until the reactor has published the user table.
         self.finish_turn();
         loop {
             let has_worked = self.run_turn();
-            if self.is_finished() {
+            if self.may_exit() {
                 break;
             }
             self.wait(has_worked);
@@ -200,18 +202,17 @@ impl Core {
     pub(super) fn descriptor_budget(&self) -> FdBudget {
         let config = &self.node.config;
         // Assume that a node that was never reached has as many cores as this one.
-        let cores_of = |smp| u64::from(if smp == 0 { config.cores() } else { smp });
+        let cores_of = |smp| u64::from(if smp == 0 { config.core_count() } else { smp });
         let demand = ClusterSize {
-            cores: config.cores().into(),
+            cores: config.core_count().into(),
             other_nodes: self.peering.nodes().len() as u64,
-            other_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
+            remote_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
             groups: self.peering.map().groups.len() as u64,
             connects_per_node: self.reactor.cluster_version().rules().relays_hang_ups(),
         };
         FdBudget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), demand)
     }
 
-    /// Passes an input to the reactor.
     pub(super) fn step(&mut self, input: Input<'_>) {
         self.reactor_has_input = true;
         self.reactor.step(self.now, input);

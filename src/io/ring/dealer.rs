@@ -7,14 +7,14 @@
 use sunstar_base::{CoreId, NodeId};
 use sunstar_placement::ShardMap;
 
-/// If at most 1/N of the cores execute commands, those cores get no connections; this is N. With a larger fraction, the
-/// remaining cores would saturate first.
-const EXEMPT_CORES_DIVISOR: usize = 4;
+/// Cores that execute commands get no connections if all cores outnumber them by at least this factor. With a smaller
+/// factor, the remaining cores would saturate first.
+const DEDICATED_CORES_RATIO: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct ConnectionBalancer {
     /// The cores that receive connections, computed from the shard map of `epoch`.
-    cores: Vec<CoreId>,
+    eligible_cores: Vec<CoreId>,
     epoch: Option<u64>,
     cursor: usize,
 }
@@ -25,22 +25,21 @@ impl ConnectionBalancer {
         Self { cursor: core.0.into(), ..Self::default() }
     }
 
-    /// The core for the next connection.
     pub(super) fn next_core(&mut self, map: &ShardMap, node: NodeId, smp: u16) -> CoreId {
         if self.epoch.replace(map.epoch) != Some(map.epoch) {
             let owners = map.owning_groups();
             let executes = |core| map.groups_on(node, core, smp).any(|it| owners.contains(&it.id));
-            self.cores = serving_cores(smp, executes);
+            self.eligible_cores = eligible_cores(smp, executes);
         }
-        self.cursor = (self.cursor + 1) % self.cores.len();
-        self.cores[self.cursor]
+        self.cursor = (self.cursor + 1) % self.eligible_cores.len();
+        self.eligible_cores[self.cursor]
     }
 }
 
-fn serving_cores(smp: u16, executes: impl Fn(CoreId) -> bool) -> Vec<CoreId> {
+fn eligible_cores(smp: u16, executes: impl Fn(CoreId) -> bool) -> Vec<CoreId> {
     let all = (0..smp).map(CoreId);
     let spares =
-        all.clone().filter(|&core| executes(core)).count() * EXEMPT_CORES_DIVISOR <= smp.into();
+        all.clone().filter(|&core| executes(core)).count() * DEDICATED_CORES_RATIO <= smp.into();
     all.filter(|&core| !(spares && executes(core))).collect()
 }
 
@@ -51,7 +50,7 @@ mod tests {
     #[test]
     fn executing_cores_get_no_connections_only_if_they_are_few() {
         let serving = |smp, executing: &[u16]| -> Vec<_> {
-            serving_cores(smp, |core| executing.contains(&core.0)).iter().map(|it| it.0).collect()
+            eligible_cores(smp, |core| executing.contains(&core.0)).iter().map(|it| it.0).collect()
         };
         assert_eq!(serving(1, &[0]), [0]);
         assert_eq!(serving(3, &[1]), [0, 1, 2]);

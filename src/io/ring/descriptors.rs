@@ -40,7 +40,7 @@ pub(super) struct ClusterSize {
     pub(super) cores: u64,
     pub(super) other_nodes: u64,
     /// The cores of all other nodes together.
-    pub(super) other_cores: u64,
+    pub(super) remote_cores: u64,
     pub(super) groups: u64,
     /// Whether gateways have two connections to each node, rather than one to each core.
     pub(super) connects_per_node: bool,
@@ -56,23 +56,23 @@ pub(super) struct FdBudget {
     clients_max: u64,
     /// The maximum number of connections per port that are not yet identified as client or node.
     unidentified_max: u64,
-    cores: u64,
+    core_count: u64,
 }
 
 impl FdBudget {
     /// Allocates `limit` descriptors. The reserves are worst-case estimates, so under a low limit each is capped to
     /// leave descriptors for clients.
     pub(super) fn new(limit: u64, demand: ClusterSize) -> Self {
-        let ClusterSize { cores, other_nodes, other_cores, groups, connects_per_node } = demand;
+        let ClusterSize { cores, other_nodes, remote_cores, groups, connects_per_node } = demand;
         let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores);
         // Count the (core, node) pairs between this node and all others, in both directions.
-        let ends = cores * other_nodes + other_cores;
+        let ends = cores * other_nodes + remote_cores;
         // Each node pair has a failure detector connection per direction, and each communicating core pair has a link.
         // A core communicates with its counterpart, and with other cores if groups exchange slots or nodes differ in
         // core count.
         let links =
-            JOIN_CONNECTIONS + 2 * other_nodes + 2 * (cores * other_cores).min(ends + groups);
-        let direct = cores * other_cores.min(groups) + other_cores * cores.min(groups);
+            JOIN_CONNECTIONS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + groups);
+        let direct = cores * remote_cores.min(groups) + remote_cores * cores.min(groups);
         let forwards = if connects_per_node { direct.min(2 * ends) } else { direct };
         let files = (FILES_PER_NODE + FILES_PER_CORE * cores).min(spare / 4);
         let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTIONS.min(spare / 16));
@@ -83,7 +83,7 @@ impl FdBudget {
             client_fd_limit: limit - files - peers - admin,
             clients_max: shared - (links + forwards).min(shared / 3 * 2),
             unidentified_max: spare / 8,
-            cores,
+            core_count: cores,
         }
     }
 
@@ -148,7 +148,7 @@ impl<S: Copy> UnidentifiedSockets<S> {
         // The peer port's limit is not divided among the cores, because only core 0 accepts there.
         let (queue, max) = match port {
             Port::Peer => (&mut self.at_peer_port, budget.unidentified_max),
-            _ => (&mut self.at_client_port, budget.unidentified_max / budget.cores),
+            _ => (&mut self.at_client_port, budget.unidentified_max / budget.core_count),
         };
         while queue.pop_front_if(|oldest| !is_silent(*oldest)).is_some() {}
         queue.push_back(socket);
@@ -163,7 +163,7 @@ mod tests {
     const CLUSTER_SIZE: ClusterSize = ClusterSize {
         cores: 6,
         other_nodes: 2,
-        other_cores: 12,
+        remote_cores: 12,
         groups: 18,
         connects_per_node: true,
     };
@@ -191,7 +191,7 @@ mod tests {
         let large = ClusterSize {
             cores: 32,
             other_nodes: 29,
-            other_cores: 29 * 32,
+            remote_cores: 29 * 32,
             groups: 960,
             ..CLUSTER_SIZE
         };

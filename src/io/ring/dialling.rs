@@ -18,15 +18,15 @@ pub(super) enum DialOrigin {
 
 pub(super) struct Dialler {
     /// The addresses that failed to connect. If a host name has several, the next one is tried.
-    unreachable: Unreachable<SocketAddr>,
+    unreachable_addresses: Unreachable<SocketAddr>,
     mailbox: Mailbox<(DialOrigin, String, Vec<SocketAddr>)>,
-    resolved: Receiver<(DialOrigin, String, Vec<SocketAddr>)>,
+    lookup_results: Receiver<(DialOrigin, String, Vec<SocketAddr>)>,
 }
 
 impl Dialler {
     pub(super) fn new(bell: &Arc<Notifier>) -> Self {
-        let (mailbox, resolved) = Mailbox::new(bell);
-        Self { unreachable: Unreachable::default(), mailbox, resolved }
+        let (mailbox, lookup_results) = Mailbox::new(bell);
+        Self { unreachable_addresses: Unreachable::default(), mailbox, lookup_results }
     }
 
     /// Looks up a `host:port`. Each name gets a thread, so that a slow one delays no other.
@@ -47,13 +47,13 @@ impl Dialler {
         }
     }
 
-    /// The next finished lookup.
+    /// Returns the next finished host name lookup, if any.
     pub(super) fn poll(&mut self) -> Option<(DialOrigin, String, Option<SocketAddr>)> {
-        let (caller, name, addresses) = self.resolved.try_recv().ok()?;
-        Some((caller, name, self.unreachable.choose(&addresses)))
+        let (caller, name, addresses) = self.lookup_results.try_recv().ok()?;
+        Some((caller, name, self.unreachable_addresses.choose(&addresses)))
     }
 
     pub(super) fn mark_unreachable(&mut self, address: SocketAddr) {
-        self.unreachable.note(address);
+        self.unreachable_addresses.note(address);
     }
 }

@@ -83,10 +83,10 @@ impl Core {
     pub(super) fn poll_reload(&mut self) {
         if let Some(security) = self.node.config.reloader.poll().map(Arc::new) {
             self.mesh.broadcast(|| MeshMessage::SecurityUpdate(security.clone()));
-            let before = self.auth.security.policy.first_password;
+            let before = self.auth.security.auth_policy.first_password;
             self.apply_security(security);
             let is_ignored = self.auth.acl.borrow().ignores_first_password();
-            if is_ignored && self.auth.security.policy.first_password != before {
+            if is_ignored && self.auth.security.auth_policy.first_password != before {
                 UnappliedSetting::password().log();
             }
         }
@@ -94,19 +94,21 @@ impl Core {
 
     /// Applies reloaded security settings, and closes plaintext connections that are no longer allowed.
     pub(super) fn apply_security(&mut self, security: Arc<Security>) {
-        if security.outgoing().is_some() {
+        if security.outbound_tls().is_some() {
             // Reconnect peer links with TLS while the other nodes still accept plaintext. A node that had to close a
             // plaintext link would treat that as a failure.
-            for token in self.sockets.select(|socket| socket.tls.is_none()) {
+            for token in self.sockets.matching_tokens(|socket| socket.tls.is_none()) {
                 self.peering.redial(self.now, token);
             }
             self.pump_peering();
         }
         let forbids = |role: Role| role.port().is_some_and(|port| !security.accepts_plain(port));
-        for token in self.sockets.select(|socket| socket.tls.is_none() && forbids(socket.role)) {
+        for token in
+            self.sockets.matching_tokens(|socket| socket.tls.is_none() && forbids(socket.role))
+        {
             self.close(token, &Ending::Superseded.into());
         }
-        self.auth.acl.borrow_mut().set_policy(security.policy);
+        self.auth.acl.borrow_mut().set_login_policy(security.auth_policy);
         self.auth.security = security;
         self.refresh_permissions();
     }

@@ -36,7 +36,7 @@ pub(super) struct RdbDownload {
     /// The RDB file being created or sent; `None` while the download is queued.
     export: Option<Export>,
     /// Reserves descriptors for the export thread, to which the per-port limits do not apply.
-    permit: Option<FdPermit>,
+    fd_permit: Option<FdPermit>,
     request_id: u64,
     connection: ConnectionId,
     /// When the last keepalive newline was sent; `None` once the transfer has started.
@@ -90,7 +90,7 @@ impl Core {
         let stall_detector = StallDetector { backlog: 0, last_progress: now };
         self.rdb_downloads.push(RdbDownload {
             export: None,
-            permit: None,
+            fd_permit: None,
             request_id,
             connection,
             keepalive_at: Some(now),
@@ -118,7 +118,7 @@ impl Core {
             guard.users(),
             self.reactor.cluster_version().rules().has_settings(),
         );
-        let tls = self.auth.security.outgoing().cloned();
+        let tls = self.auth.security.outbound_tls().cloned();
         BackupSource {
             cluster: self.node.config.cluster,
             nodes,
@@ -161,8 +161,8 @@ impl Core {
             let Some(socket) = self.sockets.get(Token(download.connection.0)) else {
                 return (!download.is_creating_file()).then_some(Ok(()));
             };
-            download.stall_detector.observe(socket.unsent(), self.now);
-            if socket.unsent() >= BACKLOG_MAX {
+            download.stall_detector.observe(socket.unsent_bytes(), self.now);
+            if socket.unsent_bytes() >= BACKLOG_MAX {
                 if !download.stall_detector.is_stalled_for(STALL_TIMEOUT, self.now) {
                     return None;
                 }
@@ -172,7 +172,7 @@ impl Core {
             if download.export.is_none() && !must_wait {
                 match self.start_export() {
                     Ok((export, permit)) => {
-                        (download.export, download.permit) = (Some(export), Some(permit));
+                        (download.export, download.fd_permit) = (Some(export), Some(permit));
                     }
                     Err(cause) => return Some(Err(cause)),
                 }

@@ -24,9 +24,8 @@ const THINK_TIME_MAX: Micros = Micros::from_millis(2);
 /// The score at which a client is assumed to send right after each reply. Scores are capped at twice this.
 const CLOSED_LOOP_SCORE: u8 = 8;
 
-/// The observed request timing of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Pattern {
+pub(super) struct RequestPattern {
     /// The confidence that the client is closed-loop. It rises when the gap after a reply is shorter than the request's
     /// latency, or than `THINK_TIME_MAX` under high load. It falls when the client pauses or sends without waiting for
     /// a reply.
@@ -45,14 +44,14 @@ pub(super) struct RequestBatcher<C> {
     /// The replication round being collected, timed from its first request.
     next_round: Round,
     /// Whether the next round has a request that must not be delayed.
-    is_urgent: bool,
+    has_urgent: bool,
     /// The previous replication round, with its start time and the number of unanswered clients.
-    in_flight: Round,
+    in_flight_round: Round,
     replies: ReplyBatch,
     round_time: RoundTime,
     /// The moving average of the time between requests.
-    interval: RoundTime,
-    last_request: Time,
+    request_interval: RoundTime,
+    last_request_at: Time,
 }
 
 /// Delayed requests in arrival order.
@@ -81,23 +80,24 @@ struct ReplyBatch {
 
 impl<C: Copy> RequestBatcher<C> {
     pub(super) fn new() -> Self {
-        let (delayed, in_flight, replies, round_time, interval, last_request) = Default::default();
-        let next_round = Round { number: 1, ..in_flight };
+        let (delayed, in_flight_round, replies, round_time, request_interval, last_request_at) =
+            Default::default();
+        let next_round = Round { number: 1, ..in_flight_round };
         Self {
             delayed,
             next_round,
-            is_urgent: false,
-            in_flight,
+            has_urgent: false,
+            in_flight_round,
             replies,
             round_time,
-            interval,
-            last_request,
+            request_interval,
+            last_request_at,
         }
     }
 
     /// Records that a reply is being sent to a client.
-    pub(super) fn record_reply(&mut self, now: Time, habit: &mut Pattern) {
-        let round = &mut self.in_flight;
+    pub(super) fn record_reply(&mut self, now: Time, habit: &mut RequestPattern) {
+        let round = &mut self.in_flight_round;
         if habit.rounds.iter_mut().any(|its| its.take_if(|its| *its == round.number).is_some()) {
             round.client_count -= 1;
             self.round_time.note(now.since(round.started_at));
@@ -121,7 +121,7 @@ impl<C: Copy> RequestBatcher<C> {
         &mut self,
         now: Time,
         client: C,
-        habit: &mut Pattern,
+        habit: &mut RequestPattern,
         request: &[u8],
     ) -> bool {
         // Use a lower load threshold for delaying a pipelining client, which is waiting for a reply anyway.
@@ -129,11 +129,12 @@ impl<C: Copy> RequestBatcher<C> {
         self.record_request(now, habit);
         let is_crowded = self.is_high_load(per_round);
         let fits = self.delayed.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
-        self.is_urgent = !((habit.is_closed_loop() || is_crowded) && fits && self.deadline() > now);
-        if !self.is_urgent {
+        self.has_urgent =
+            !((habit.is_closed_loop() || is_crowded) && fits && self.deadline() > now);
+        if !self.has_urgent {
             self.delayed.push(client, request);
         }
-        !self.is_urgent
+        !self.has_urgent
     }
 
     /// Starts the next replication round if it is due, after a turn's input. If this returns `true`, the caller must
@@ -141,9 +142,9 @@ impl<C: Copy> RequestBatcher<C> {
     pub(super) fn try_start_round(&mut self, now: Time) -> bool {
         let begins = self.next_round.client_count > 0 && self.deadline() <= now;
         if begins {
-            self.in_flight = Round { started_at: now, ..self.next_round };
+            self.in_flight_round = Round { started_at: now, ..self.next_round };
             self.next_round = Round { number: self.next_round.number + 1, ..Round::default() };
-            self.is_urgent = false;
+            self.has_urgent = false;
         }
         begins
     }
@@ -158,7 +159,7 @@ impl<C: Copy> RequestBatcher<C> {
         // Wake only when all expected requests have arrived, since replication waits for them anyway.
         let expects_many = awaited_clients > 1
             && deadline > now
-            && self.in_flight.client_count == 0
+            && self.in_flight_round.client_count == 0
             && self.are_rounds_short();
         let min_events = if expects_many { awaited_clients } else { 1 };
         let due = (self.next_round.client_count > 0)
@@ -167,7 +168,7 @@ impl<C: Copy> RequestBatcher<C> {
         Some(WaitParams { min_events, timeout: due.since(now) })
     }
 
-    fn record_request(&mut self, now: Time, habit: &mut Pattern) {
+    fn record_request(&mut self, now: Time, habit: &mut RequestPattern) {
         // Count a client's frames as one request if they arrive at the same time.
         let is_new = habit.last_request_at != now;
         if let Some((at, wave)) = habit.last_reply.take() {
@@ -184,8 +185,8 @@ impl<C: Copy> RequestBatcher<C> {
             habit.closed_loop_score /= 2;
         }
         if is_new {
-            self.interval.note(now.since(self.last_request));
-            (self.last_request, habit.last_request_at) = (now, now);
+            self.request_interval.note(now.since(self.last_request_at));
+            (self.last_request_at, habit.last_request_at) = (now, now);
         }
         if habit.rounds[0] != Some(self.next_round.number) {
             habit.rounds = [Some(self.next_round.number), habit.rounds[0]];
@@ -199,18 +200,18 @@ impl<C: Copy> RequestBatcher<C> {
     /// Returns when the next replication round starts if no further event occurs.
     fn deadline(&self) -> Time {
         let latest = self.next_round.started_at + RoundTime::HOLD_MAX;
-        match (self.in_flight.client_count, self.replies.awaited_clients) {
-            _ if self.is_urgent || !self.are_rounds_short() => Time(0),
+        match (self.in_flight_round.client_count, self.replies.awaited_clients) {
+            _ if self.has_urgent || !self.are_rounds_short() => Time(0),
             (0, 0) => Time(0),
             (0, _) => latest.min(self.replies.deadline),
             // Bound the wait, because a client may have disconnected or its group may be stuck.
-            _ => latest.min(self.in_flight.started_at + Micros(4 * self.round_time.get().0)),
+            _ => latest.min(self.in_flight_round.started_at + Micros(4 * self.round_time.get().0)),
         }
     }
 
     /// Whether more than `per_round` requests arrive during an average replication round.
     fn is_high_load(&self, per_round: u64) -> bool {
-        self.interval.get().0 * per_round < self.round_time.get().0
+        self.request_interval.get().0 * per_round < self.round_time.get().0
     }
 
     fn are_rounds_short(&self) -> bool {
@@ -218,7 +219,7 @@ impl<C: Copy> RequestBatcher<C> {
     }
 }
 
-impl Pattern {
+impl RequestPattern {
     const fn is_closed_loop(&self) -> bool {
         self.closed_loop_score >= CLOSED_LOOP_SCORE
     }

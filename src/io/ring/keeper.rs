@@ -14,17 +14,16 @@ use crate::data_dir::DataDirError;
 use crate::system::{Mailbox, Notifier, Worker, die, is_disk_full};
 
 /// The delay before retrying a write that failed on a full disk.
-const RETRY_AFTER: Micros = Micros::from_secs(1);
+const DISK_FULL_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 pub(super) struct BackgroundWriter<W> {
     label: &'static str,
     worker: Worker<W>,
     /// The results of writes: `Ok` if durable, `Err` if the disk was full.
     results: Receiver<Result<W, W>>,
-    /// A write is in flight.
     is_busy: bool,
-    /// The version to write next. A newer one takes its place.
-    pending: Option<W>,
+    /// The next version of the file to write. Queuing a newer version replaces it.
+    pending_write: Option<W>,
     /// The earliest time of the next write, after the disk was full.
     not_before: Time,
 }
@@ -50,31 +49,32 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
             worker,
             results,
             is_busy: false,
-            pending: None,
+            pending_write: None,
             not_before: Time(0),
         })
     }
 
     pub(super) fn queue(&mut self, now: Time, write: W) {
-        self.pending = Some(write);
+        self.pending_write = Some(write);
         self.start_next_write(now);
     }
 
-    /// Returns the version that has become durable, if any, and begins the next write.
+    /// Returns the file version whose write has become durable, if any, and begins the next write.
     pub(super) fn poll(&mut self, now: Time) -> Option<W> {
         let done = self.results.try_recv().ok();
         self.is_busy &= done.is_none();
         if let Some(Err(write)) = &done {
             tracing::warn!("the disk is full: no room for the {}", self.label);
-            self.not_before = now + RETRY_AFTER;
-            self.pending.get_or_insert_with(|| write.clone());
+            self.not_before = now + DISK_FULL_RETRY_DELAY;
+            self.pending_write.get_or_insert_with(|| write.clone());
         }
         self.start_next_write(now);
         done?.ok()
     }
 
     fn start_next_write(&mut self, now: Time) {
-        if let Some(write) = self.pending.take_if(|_| !self.is_busy && now >= self.not_before) {
+        if let Some(write) = self.pending_write.take_if(|_| !self.is_busy && now >= self.not_before)
+        {
             self.is_busy = true;
             self.worker.submit(write);
         }

@@ -16,7 +16,6 @@ use super::socket::Detached;
 use crate::security::Security;
 
 pub(super) enum MeshMessage {
-    /// A message from one core's reactor to another's.
     ToReactor(CoreMessage),
     /// A native client's socket after its handshake, sent to the core that owns its group.
     ClientSocket(Detached, Option<Box<Credentials>>),
@@ -26,22 +25,37 @@ pub(super) enum MeshMessage {
     PeerSocket(Detached, PeerCore),
     /// From core 0: a change in the state of other nodes.
     PeerUpdate(PeerEvent),
-    /// A message from one Redis gateway to another.
     ToGateway(Box<Message>),
     /// From core 0: reloaded security settings.
     SecurityUpdate(Arc<Security>),
     /// To core 0: a gateway's change to the user table, with the requesting user.
-    EditUsers { ticket: u64, request: Box<(String, Edit)> },
+    EditUsers {
+        ticket: u64,
+        request: Box<(String, Edit)>,
+    },
     /// From core 0: the result of a change to the user table.
-    UsersEdited { ticket: u64, answer: EditAnswer },
+    UsersEdited {
+        ticket: u64,
+        answer: EditAnswer,
+    },
     /// From core 0: the nodes in the preferred zone for leaders.
     LeaderZone(Vec<NodeId>),
     /// From core 0: a request for this core's status report.
-    StatusRequest { ticket: u64, detail: Detail },
+    StatusRequest {
+        ticket: u64,
+        detail: Detail,
+    },
     /// To core 0: a core's report for the status.
-    Status { ticket: u64, report: Box<CoreReport> },
+    Status {
+        ticket: u64,
+        report: Box<CoreReport>,
+    },
     /// From core 0: an admin operation, sent to the core that hosts the group.
-    AdminRequest { ticket: u64, group: GroupId, operation: GroupOperation },
+    AdminRequest {
+        ticket: u64,
+        group: GroupId,
+        operation: GroupOperation,
+    },
     /// To core 0: the response to an admin query.
     AdminAnswer(Box<AdminAnswer>),
     /// To core 0: the admin query with this ticket will never be answered.
@@ -50,7 +64,7 @@ pub(super) enum MeshMessage {
 
 impl MeshMessage {
     /// Returns the size of the client requests or replies in this message.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn payload_bytes(&self) -> usize {
         match self {
             Self::ToReactor(CoreMessage::Request { frame, .. }) => frame.len(),
             Self::ToReactor(CoreMessage::Reply { bytes, .. }) => bytes.len(),

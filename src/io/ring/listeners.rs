@@ -20,8 +20,7 @@ pub(super) const EPOLL_TAG: u64 = Ring::TAG_MAX;
 const WAKEUP_TAG: u64 = 0;
 const LISTENER_TAG: u64 = 1;
 
-/// The maximum number of consecutive accepts from one listener.
-const ACCEPTS_MAX: usize = 256;
+const ACCEPT_BATCH_MAX: usize = 256;
 /// The shortest time between two log lines about connections that are not accepted.
 const WARNING_INTERVAL: Micros = Micros::from_secs(10);
 
@@ -61,10 +60,9 @@ pub(super) struct Acceptor {
     listeners: Listeners,
     /// Whether connections may be pending. The epoll is edge-triggered and reports them only once.
     has_pending: bool,
-    pub(super) warnings: WarningLimiter,
+    pub(super) warning_limiter: WarningLimiter,
 }
 
-/// Rate-limits the warnings about rejected connections.
 #[derive(Default)]
 pub(super) struct WarningLimiter {
     last_warning: Option<Time>,
@@ -98,7 +96,7 @@ impl Acceptor {
         add(bell.as_fd(), WAKEUP_TAG)?;
         listeners.all().try_for_each(|(_, listener)| add(listener.as_fd(), LISTENER_TAG))?;
         ring.watch(EPOLL_TAG, &epoll, Interest::Readable);
-        Ok(Self { epoll, listeners, has_pending: true, warnings: WarningLimiter::default() })
+        Ok(Self { epoll, listeners, has_pending: true, warning_limiter: WarningLimiter::default() })
     }
 
     /// Drains the epoll's events and re-arms its watch in the ring.
@@ -132,7 +130,7 @@ impl Acceptor {
         'listeners: for (port, listener) in
             self.listeners.all().filter(|(port, _)| Some(*port) != not_yet)
         {
-            for _ in 0..ACCEPTS_MAX {
+            for _ in 0..ACCEPT_BATCH_MAX {
                 calls::count_syscall();
                 match listener.accept() {
                     Ok((stream, address)) => {
@@ -140,13 +138,13 @@ impl Acceptor {
                         if keep(port, &mut handed) {
                             accepted.push((port, handed));
                         } else {
-                            self.warnings.warn_rejected(now, address);
+                            self.warning_limiter.warn_rejected(now, address);
                         }
                     }
                     Err(error) => match error.kind() {
                         io::ErrorKind::WouldBlock => continue 'listeners,
                         io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => {}
-                        _ if self.warnings.try_acquire(now) => {
+                        _ if self.warning_limiter.try_acquire(now) => {
                             tracing::warn!(%error, "cannot accept a connection");
                         }
                         _ => break,

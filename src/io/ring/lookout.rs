@@ -17,7 +17,7 @@ const COMMAND_BYTES_MAX: u64 = 512 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct AbandonedTxnDetector {
-    /// When the core last checked, and the nonces of the transactions that were unfinished then.
+    /// The time of the last check for abandoned transactions, and the nonces of the unfinished ones that it found.
     checked_at: Time,
     unfinished_txns: BTreeSet<u64>,
 }

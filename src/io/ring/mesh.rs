@@ -23,7 +23,7 @@ use crate::system::{Notifier, Ring};
 /// The shared handle with which any core can wake one particular core.
 pub(crate) struct CoreWaker {
     pub(super) eventfd: Arc<Notifier>,
-    /// The core's `io_uring`, if it supports ring messages, which wake it without a system call. Set before the core
+    /// The core's `check_io_uring`, if it supports ring messages, which wake it without a system call. Set before the core
     /// first sleeps.
     ring_fd: OnceLock<OwnedFd>,
     /// Whether the core is asleep or about to sleep. A sender that clears this flag must wake it.
@@ -56,15 +56,14 @@ pub(crate) struct Mesh {
     own_core: CoreId,
     wakers: Arc<[CoreWaker]>,
     /// The rings from other cores, by sender; `None` for this core.
-    incoming: Vec<Option<RingReceiver>>,
+    receivers: Vec<Option<RingReceiver>>,
     /// The rings to other cores, by receiver; `None` for this core.
-    outgoing: Vec<Option<RingSender>>,
+    senders: Vec<Option<RingSender>>,
     /// Whether any message was pushed since the last `flush`, or is still in an overflow queue.
     needs_flush: bool,
     pub(super) messages_sent: u64,
 }
 
-/// The sending end of the ring to one other core.
 struct RingSender {
     ring: Producer<MeshMessage>,
     /// The messages that did not fit in the ring, oldest first. New messages queue behind them.
@@ -75,7 +74,6 @@ struct RingSender {
     queued_bytes: Arc<AtomicUsize>,
 }
 
-/// The receiving end of the ring from one other core.
 struct RingReceiver {
     ring: Consumer<MeshMessage>,
     /// The counter shared with `RingSender::queued_bytes`, decremented on receipt.
@@ -94,16 +92,16 @@ fn queued_bytes_max(cores: usize) -> usize {
 }
 
 /// Connects all cores pairwise, and returns each core's endpoints.
-pub(crate) fn mesh(sleepers: &Arc<[CoreWaker]>) -> Vec<Mesh> {
+pub(crate) fn connect_cores(sleepers: &Arc<[CoreWaker]>) -> Vec<Mesh> {
     let cores = sleepers.len();
     let mut meshes: Vec<Mesh> = (0..cores).map(|core| Mesh::unconnected(core, sleepers)).collect();
     for from in 0..cores {
         for to in (0..cores).filter(|&to| to != from) {
             let (ring, consumer) = RingBuffer::new(ring_capacity(cores));
             let queued_bytes = Arc::new(AtomicUsize::new(0));
-            meshes[to].incoming[from] =
+            meshes[to].receivers[from] =
                 Some(RingReceiver { ring: consumer, queued_bytes: queued_bytes.clone() });
-            meshes[from].outgoing[to] = Some(RingSender {
+            meshes[from].senders[to] = Some(RingSender {
                 ring,
                 overflow: VecDeque::new(),
                 needs_wake: false,
@@ -120,8 +118,8 @@ impl Mesh {
         Self {
             own_core: CoreId(u16::try_from(core).expect("preflight limits the number of cores")),
             wakers: sleepers.clone(),
-            incoming: (0..cores).map(|_| None).collect(),
-            outgoing: (0..cores).map(|_| None).collect(),
+            receivers: (0..cores).map(|_| None).collect(),
+            senders: (0..cores).map(|_| None).collect(),
             needs_flush: false,
             messages_sent: 0,
         }
@@ -133,7 +131,7 @@ impl Mesh {
     /// If `to` is this core or does not exist.
     pub(super) fn send(&mut self, to: CoreId, letter: MeshMessage) {
         let me = self.own_core;
-        let outlet = self.outgoing[usize::from(to.0)]
+        let outlet = self.senders[usize::from(to.0)]
             .as_mut()
             .unwrap_or_else(|| panic!("core {me} sent a letter to itself"));
         self.needs_flush = true;
@@ -144,14 +142,14 @@ impl Mesh {
     /// Whether `bytes` more for core `to` would exceed the limit. `send` does not enforce the limit, since some
     /// messages cannot be rejected.
     pub(super) fn is_full(&self, to: CoreId, bytes: usize) -> bool {
-        let outlet = self.outgoing[usize::from(to.0)].as_ref();
+        let outlet = self.senders[usize::from(to.0)].as_ref();
         let load = outlet.map_or(0, |outlet| outlet.queued_bytes.load(Ordering::Relaxed));
-        load > 0 && load + bytes > queued_bytes_max(self.cores())
+        load > 0 && load + bytes > queued_bytes_max(self.core_count())
     }
 
     /// Sends every other core a message built by the given closure.
     pub(super) fn broadcast(&mut self, mut letter: impl FnMut() -> MeshMessage) {
-        for outlet in self.outgoing.iter_mut().flatten() {
+        for outlet in self.senders.iter_mut().flatten() {
             self.needs_flush = true;
             self.messages_sent += 1;
             outlet.send(letter());
@@ -163,7 +161,7 @@ impl Mesh {
         if !std::mem::take(&mut self.needs_flush) {
             return;
         }
-        for ((outlet, sleeper), core) in self.outgoing.iter_mut().zip(self.wakers.iter()).zip(0..) {
+        for ((outlet, sleeper), core) in self.senders.iter_mut().zip(self.wakers.iter()).zip(0..) {
             let Some(outlet) = outlet else { continue };
             outlet.push_overflow();
             self.needs_flush |= !outlet.overflow.is_empty();
@@ -175,26 +173,24 @@ impl Mesh {
 
     /// Whether the other cores have received all messages from this core.
     pub(super) fn all_delivered(&self) -> bool {
-        self.outgoing.iter().flatten().all(|outlet| {
+        self.senders.iter().flatten().all(|outlet| {
             outlet.overflow.is_empty() && outlet.ring.slots() == outlet.ring.buffer().capacity()
         })
     }
 
-    /// Returns the next message from core `from`, if any.
     pub(super) fn receive(&mut self, from: usize) -> Option<MeshMessage> {
-        let inlet = self.incoming[from].as_mut()?;
+        let inlet = self.receivers[from].as_mut()?;
         let letter = inlet.ring.pop().ok()?;
-        inlet.queued_bytes.fetch_sub(letter.bytes(), Ordering::Relaxed);
+        inlet.queued_bytes.fetch_sub(letter.payload_bytes(), Ordering::Relaxed);
         Some(letter)
     }
 
-    /// How many cores there are.
-    pub(super) fn cores(&self) -> usize {
-        self.incoming.len()
+    pub(super) fn core_count(&self) -> usize {
+        self.receivers.len()
     }
 
     pub(super) fn has_messages(&self) -> bool {
-        self.incoming.iter().flatten().any(|inlet| !inlet.ring.is_empty())
+        self.receivers.iter().flatten().any(|inlet| !inlet.ring.is_empty())
     }
 
     /// Registers `ring` as the target for waking this core, if the kernel supports ring messages.
@@ -223,7 +219,7 @@ impl Mesh {
 
 impl RingSender {
     fn send(&mut self, letter: MeshMessage) {
-        self.queued_bytes.fetch_add(letter.bytes(), Ordering::Relaxed);
+        self.queued_bytes.fetch_add(letter.payload_bytes(), Ordering::Relaxed);
         if self.overflow.is_empty() {
             self.push(letter);
         } else {

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use rustix::time::{ClockId, clock_gettime};
-use sunstar_acl::Reason;
+use sunstar_acl::DenialReason;
 use sunstar_base::{ConnectionId, Micros};
 use sunstar_metrics::{CoreMetrics, CoreReport, DialTracker, RequestTracker, SecurityReport};
 use sunstar_peering::Ending;
@@ -16,9 +16,8 @@ use crate::system::cpus;
 
 #[derive(Default)]
 pub(super) struct MetricCounters {
-    pub(super) requests: RequestTracker,
-    pub(super) dials: DialTracker,
-    /// Time spent spinning for work.
+    pub(super) request_tracker: RequestTracker,
+    pub(super) dial_tracker: DialTracker,
     pub(super) poll_time: Micros,
     /// The last reported busy time (CPU time minus polling time), kept to make the metric monotonic.
     busy_time: Cell<Micros>,
@@ -31,13 +30,15 @@ pub(super) struct MetricCounters {
 impl MetricCounters {
     pub(super) fn record_close(&mut self, token: Token, role: Role, reason: &CloseReason) {
         if role == Role::Client {
-            self.requests.record_close(ConnectionId(token.0));
+            self.request_tracker.record_close(ConnectionId(token.0));
         }
         match reason {
             CloseReason::TooSlow(_) | CloseReason::BufferLimit(_) => self.dropped_clients += 1,
             CloseReason::ByGateway(why) if why.is_for_buffers() => self.dropped_clients += 1,
             CloseReason::InvalidFrame(_)
-            | CloseReason::Protocol(Ending::Wire(_) | Ending::Unexpected | Ending::Refused(_)) => {
+            | CloseReason::ProtocolError(
+                Ending::Wire(_) | Ending::UnexpectedFrame | Ending::Refused(_),
+            ) => {
                 self.protocol_errors += 1;
             }
             _ => {}
@@ -66,7 +67,7 @@ impl Core {
         if let Some((node, since)) =
             node.and_then(|it| Some((it.id, self.reactor.up_since(it.id)?)))
         {
-            self.metrics.dials.record_attempt(self.now, connection, node, since);
+            self.metrics.dial_tracker.record_attempt(self.now, connection, node, since);
         }
     }
 
@@ -78,16 +79,19 @@ impl Core {
             run_queue_time: self.metrics.run_queue_time(),
             slot_locality: self.reactor.locality(),
             messages_sent: self.mesh.messages_sent,
-            log_writes: self.disk.timer.durations,
-            oldest_log_write: self.disk.timer.oldest_write_age(),
+            log_write_times: self.disk.timer.durations,
+            oldest_write_age: self.disk.timer.oldest_write_age(),
             dropped_clients: self.metrics.dropped_clients,
             protocol_errors: self.metrics.protocol_errors,
             denials: self.denial_counts(),
-            native_commands: self.metrics.requests.counts().clone(),
+            native_commands: self.metrics.request_tracker.counts().clone(),
             redis_commands: gateway.map(Gateway::totals).unwrap_or_default(),
-            cross_group: gateway.map(Gateway::cross_group_totals).unwrap_or_default(),
-            redis_clients: gateway.map_or(0, Gateway::clients),
-            unresponsive: self.metrics.dials.failing(self.now, |node| self.reactor.up_since(node)),
+            txn_stats: gateway.map(Gateway::cross_group_totals).unwrap_or_default(),
+            redis_clients: gateway.map_or(0, Gateway::client_count),
+            unresponsive_nodes: self
+                .metrics
+                .dial_tracker
+                .failing(self.now, |node| self.reactor.up_since(node)),
             led_groups: self.reactor.groups_led().collect(),
             migrating_slots: self.reactor.slots_in_transit().collect(),
             ..CoreMetrics::default()
@@ -108,10 +112,10 @@ impl Core {
     fn denial_counts(&self) -> SecurityReport {
         let log = &self.auth.acl.borrow().log;
         SecurityReport {
-            failed_logins: log.total(Reason::Auth),
-            denied_commands: log.total(Reason::Command)
-                + log.total(Reason::Key)
-                + log.total(Reason::Channel),
+            failed_logins: log.denial_count(DenialReason::Auth),
+            denied_commands: log.denial_count(DenialReason::Command)
+                + log.denial_count(DenialReason::Key)
+                + log.denial_count(DenialReason::Channel),
             failed_handshakes: self.auth.handshakes.failure_count,
             ..SecurityReport::default()
         }

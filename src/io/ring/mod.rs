@@ -1,4 +1,4 @@
-//! A core's loop: one thread, one `io_uring`, and one system call per turn.
+//! A core's loop: one thread, one `check_io_uring`, and one system call per turn.
 //!
 //! ```text
 //!   ┌─▶ submit sends, log writes and wake-ups, and wait                     waiting.rs
@@ -52,6 +52,6 @@ mod waiting;
 
 pub(super) use self::core::{Core, CoreParts};
 pub(super) use listeners::Listeners;
-pub(super) use mesh::{CoreWaker, Mesh, mesh};
+pub(super) use mesh::{CoreWaker, Mesh, connect_cores};
 pub(super) use shared::Node;
 pub(super) use stopping::SHUTDOWN_TIME_MAX;

@@ -63,7 +63,7 @@ impl Core {
         let Some((token, bytes)) = self.peering.route(self.now, to, bytes) else {
             return self.pump_peering();
         };
-        let waiting = self.sockets.get(token).map_or(0, super::socket::Socket::unsent);
+        let waiting = self.sockets.get(token).map_or(0, super::socket::Socket::unsent_bytes);
         let is_full = self.sockets.buffers.is_link_full(waiting, self.peering.link_count());
         if waiting + bytes.len() <= UNSENT_BYTES_MAX && !is_full {
             self.send(token, bytes);
@@ -103,14 +103,14 @@ impl Core {
         let budget = self.descriptor_budget();
         let mut connect = |role: Role| {
             let address = address?;
-            let tunnel = self.auth.security.outgoing().map(|tls| tls.connect(name)).transpose();
+            let tunnel = self.auth.security.outbound_tls().map(|tls| tls.connect(name)).transpose();
             let tunnel =
                 tunnel.inspect_err(|error| tracing::warn!(%error, "cannot connect")).ok()?;
             let token = self.sockets.connect(address, tunnel, role, |socket| {
                 let is_admitted =
                     role.port().is_some_and(|port| budget.allows_socket(port, socket));
                 if !is_admitted {
-                    self.acceptor.warnings.warn_rejected(self.now, address);
+                    self.acceptor.warning_limiter.warn_rejected(self.now, address);
                 }
                 is_admitted
             });

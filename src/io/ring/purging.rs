@@ -6,16 +6,16 @@ use sunstar_base::{Micros, Time};
 const CHECK_INTERVAL: Micros = Micros::from_secs(2);
 
 /// A period counts as idle if the core's busy time is below the period's length divided by this.
-const IDLE_DIVISOR: u64 = 20;
+const IDLE_TO_BUSY_RATIO: u64 = 20;
 
 /// A purge scans all pages, so it runs only after usage has fallen `FREED_BYTES_MIN` bytes below its peak, or after
-/// `BUSY_TIME_MIN` of busy time.
+/// `PURGE_AFTER_BUSY_TIME` of busy time.
 const FREED_BYTES_MIN: u64 = 4 << 20;
-const BUSY_TIME_MIN: Micros = Micros::from_millis(100);
+const PURGE_AFTER_BUSY_TIME: Micros = Micros::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct PurgePolicy {
-    /// When the period began, and how long the core had worked by then.
+    /// The start time of the current measurement period, and the core's total busy time at that start.
     period_start: (Time, Micros),
     /// The peak memory usage and the busy time of non-idle periods, both since the last purge.
     peak_bytes: u64,
@@ -32,12 +32,12 @@ impl PurgePolicy {
         let (at, before) = std::mem::replace(&mut self.period_start, (now, busy));
         let work = busy.0.saturating_sub(before.0);
         self.peak_bytes = self.peak_bytes.max(held);
-        if work >= now.since(at).0 / IDLE_DIVISOR {
+        if work >= now.since(at).0 / IDLE_TO_BUSY_RATIO {
             self.busy_micros += work;
             return false;
         }
-        let is_due =
-            self.peak_bytes - held >= FREED_BYTES_MIN || self.busy_micros >= BUSY_TIME_MIN.0;
+        let is_due = self.peak_bytes - held >= FREED_BYTES_MIN
+            || self.busy_micros >= PURGE_AFTER_BUSY_TIME.0;
         if is_due {
             (self.peak_bytes, self.busy_micros) = (held, 0);
         }

@@ -13,7 +13,7 @@ use sunstar_reactor::AdminOutcome;
 
 use super::shared::Node;
 use crate::config::IoBackend;
-use crate::sampler::{Sampler, with_usage};
+use crate::sampler::{Sampler, with_process_usage};
 use crate::system::Mailbox;
 
 /// The maximum number of pending queries per kind. The oldest is evicted, since a group's leader may never respond.
@@ -21,12 +21,11 @@ const PENDING_QUERIES_MAX: usize = 256;
 
 pub(super) struct Queries {
     pub(super) server: Server,
-    incoming: Receiver<Query>,
+    receiver: Receiver<Query>,
     /// Pending queries to groups and to the shard master.
-    pub(super) operations: PendingQueries<Responder<AdminOutcome>>,
+    pub(super) pending_operations: PendingQueries<Responder<AdminOutcome>>,
     /// Pending status queries to all cores, with the reports received so far.
-    pub(super) reports: PendingQueries<(Responder<NodeReport>, Vec<CoreReport>)>,
-    /// The sampler's latest result.
+    pub(super) pending_reports: PendingQueries<(Responder<NodeReport>, Vec<CoreReport>)>,
     pub(super) last_sample: Arc<SamplerOutput>,
     /// A copy of the shard map for other threads, made once per epoch.
     map: Arc<ShardMap>,
@@ -40,20 +39,20 @@ pub(super) struct PendingQueries<T> {
 
 impl Queries {
     pub(super) fn start(node: &Node) -> io::Result<Self> {
-        let (mailbox, incoming) = Mailbox::new(node.notifier(CoreId(0)));
+        let (mailbox, receiver) = Mailbox::new(node.notifier(CoreId(0)));
         let inbox = Inbox::new(move |query| mailbox.post(query));
         let allows_io_uring = node.config.io_backend != IoBackend::Epoll;
         Ok(Self {
             _sampler: Sampler::start(
                 &node.config,
                 node.clock,
-                node.startup.progress.clone(),
+                node.startup_reporter.progress.clone(),
                 inbox.clone(),
             )?,
-            server: Server::start(node.config.cluster, inbox, with_usage, allows_io_uring)?,
-            incoming,
-            operations: PendingQueries::new(),
-            reports: PendingQueries::new(),
+            server: Server::start(node.config.cluster, inbox, with_process_usage, allows_io_uring)?,
+            receiver,
+            pending_operations: PendingQueries::new(),
+            pending_reports: PendingQueries::new(),
             last_sample: Arc::default(),
             map: Arc::new(node.config.shard_map.clone()),
         })
@@ -67,7 +66,7 @@ impl Queries {
     }
 
     pub(super) fn poll(&self) -> Option<Query> {
-        self.incoming.try_recv().ok()
+        self.receiver.try_recv().ok()
     }
 }
 

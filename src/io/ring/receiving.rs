@@ -4,8 +4,8 @@ use sunstar_base::ConnectionId;
 use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_peering::{Ending, check_batch, check_request};
 use sunstar_reactor::Input;
-use sunstar_resp::Decision;
-use sunstar_wire::frame::{Frame, Scan, scan};
+use sunstar_resp::FrameDecision;
+use sunstar_wire::frame::{Frame, Scanned, scan};
 
 use super::core::Core;
 use super::encryption::HANDSHAKES_PER_TURN;
@@ -15,7 +15,7 @@ use super::sockets::Token;
 
 impl Core {
     /// Reads a socket that the ring has reported as readable.
-    pub(super) fn read(&mut self, token: Token) {
+    pub(super) fn read_socket(&mut self, token: Token) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         if matches!(socket.role, Role::Arriving(_)) {
             self.auth.handshakes.reads_this_turn += 1;
@@ -106,7 +106,8 @@ impl Core {
                 listener.transport.gateway.input_ended(connection, self.now);
             }
             (Role::Client, _)
-                if reason.is_end_of_input() && socket.pending_replies + socket.unsent() > 0 =>
+                if reason.is_end_of_input()
+                    && socket.pending_replies + socket.unsent_bytes() > 0 =>
             {
                 socket.reported_eof = Some(reason);
                 // Set a deadline, because some requests, such as ones logged by a deposed leader, never get a reply.
@@ -152,10 +153,10 @@ impl Core {
                 }
             };
             match scan(rest, body_max)? {
-                Scan::Incomplete { needed } => {
+                Scanned::Incomplete { needed } => {
                     socket.buffer_partial(std::mem::take(&mut rest), needed)
                 }
-                Scan::Frame(frame) => {
+                Scanned::Frame(frame) => {
                     rest = &rest[frame.bytes.len()..];
                     socket.pending_replies += usize::from(role == Role::Client);
                     self.handle_frame(token, role, &frame, rest)?;
@@ -175,7 +176,7 @@ impl Core {
         match role {
             Role::Client => {
                 check_request(frame)?;
-                self.metrics.requests.record_request(self.now, ConnectionId(token.0), frame);
+                self.metrics.request_tracker.record_request(self.now, ConnectionId(token.0), frame);
                 self.authorize_frame(token, frame)?;
             }
             Role::LinkIn(from) => {
@@ -189,7 +190,7 @@ impl Core {
             }
             Role::Forward(connection) => {
                 let listener = self.resp.as_mut().expect("it made the connection");
-                self.metrics.dials.record_response(self.now, connection);
+                self.metrics.dial_tracker.record_response(self.now, connection);
                 listener.transport.received(connection, frame.bytes, self.now);
             }
             Role::Arriving(_) | Role::Resp | Role::Parted => unreachable!("these send no frames"),
@@ -200,14 +201,14 @@ impl Core {
     fn authorize_frame(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), Ending> {
         let client = &self.auth.logins[&token];
         let screened = if client.needs_no_check() {
-            Decision::Passed
+            FrameDecision::Allowed
         } else {
             client.authorize(&mut self.auth.acl.borrow_mut(), frame, self.now)?
         };
         match screened {
-            Decision::Passed => self.handle_request(token, frame.bytes),
-            Decision::Replaced(frame) => self.handle_request(token, &frame),
-            Decision::Refused(reply) => self.reply(ConnectionId(token.0), reply),
+            FrameDecision::Allowed => self.handle_request(token, frame.bytes),
+            FrameDecision::Rewritten(frame) => self.handle_request(token, &frame),
+            FrameDecision::Refused(reply) => self.reply(ConnectionId(token.0), reply),
         }
         Ok(())
     }
@@ -234,7 +235,7 @@ impl Core {
         let connection = ConnectionId(token.0);
         match (role, &mut self.resp) {
             (Role::Resp, Some(listener)) => {
-                listener.transport.gateway.received(connection, request, self.now);
+                listener.transport.gateway.on_input(connection, request, self.now);
             }
             _ => self.step(Input::ClientFrame { connection, frame: request }),
         }

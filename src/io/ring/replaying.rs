@@ -15,7 +15,6 @@ pub(super) struct ReplayState {
     /// The entries that the node has left to apply, and when that number last changed.
     entries_left: u64,
     last_progress: Time,
-    /// Whether the gateway currently reports the node as loading.
     is_loading: bool,
     /// This core has applied its own log.
     is_recovered: bool,
@@ -35,14 +34,14 @@ impl Core {
         let Some(state) = self.replay_state.as_mut().filter(|it| it.is_loading || is_tick) else {
             return;
         };
-        let progress = &self.node.startup.progress;
+        let progress = &self.node.startup_reporter.progress;
         if !state.is_recovered {
-            let replay = self.reactor.replay();
+            let replay = self.reactor.replay_progress();
             progress.record_replay(self.id, replay);
             if replay.rest == 0 {
                 state.is_recovered = true;
                 tracing::info!(core = %self.id, entries = replay.entries, "recovered");
-                self.node.startup.core_recovered(self.node.config.node);
+                self.node.startup_reporter.core_recovered(self.node.config.node);
             }
         }
         let (left, is_reading) = (progress.entries_left(), !progress.is_loaded());

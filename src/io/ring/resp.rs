@@ -26,7 +26,7 @@ impl Core {
         }
         let (local, elsewhere) =
             (socket.local_address().unwrap_or(address), listener.other_core_clients(&self.node));
-        listener.transport.gateway.connected(
+        listener.transport.gateway.on_connect(
             ConnectionId(token.0),
             (address, local),
             elsewhere,
@@ -37,7 +37,7 @@ impl Core {
 
     pub(super) fn resp_closed(&mut self, token: Token) {
         if let Some(listener) = &mut self.resp {
-            listener.transport.gateway.closed(ConnectionId(token.0));
+            listener.transport.gateway.on_close(ConnectionId(token.0));
             listener.publish_client_count(&self.node);
         }
     }
@@ -59,9 +59,9 @@ impl Core {
         {
             match output {
                 TransportOutput::Gateway(output) => self.handle_gateway_output(output),
-                TransportOutput::Local(connection) => {
+                TransportOutput::ToLocalReactor(connection) => {
                     self.reactor_has_input = true;
-                    listener.transport.lend_frames(connection, |frame| {
+                    listener.transport.visit_frames(connection, |frame| {
                         self.reactor.step(self.now, Input::ClientFrame { connection, frame });
                     });
                 }
@@ -73,7 +73,9 @@ impl Core {
                     self.dialler.look_up(DialOrigin::Gateway(connection), name);
                 }
                 TransportOutput::Forward(token, bytes) => self.send(token, bytes),
-                TransportOutput::HangUp(token) => self.close(token, &Ending::Superseded.into()),
+                TransportOutput::CloseRemote(token) => {
+                    self.close(token, &Ending::Superseded.into())
+                }
             }
         }
     }
@@ -84,9 +86,9 @@ impl Core {
             Output::SendAndConfirm { connection, bytes } => {
                 self.reply_with_receipt(Token(connection.0), bytes)
             }
-            Output::Pause { connection } | Output::Resume { connection } => {
+            Output::PauseReading { connection } | Output::ResumeReading { connection } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
-                    socket.is_paused = matches!(output, Output::Pause { .. });
+                    socket.is_paused = matches!(output, Output::PauseReading { .. });
                 }
             }
             Output::Close { connection } => {
@@ -95,7 +97,7 @@ impl Core {
             Output::Disconnect { connection, reason } => {
                 self.close(Token(connection.0), &CloseReason::ByGateway(reason));
             }
-            Output::Memory { connection, bytes } => {
+            Output::ClientMemory { connection, bytes } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
                     socket.set_gateway_bytes(bytes);
                 }
@@ -114,7 +116,7 @@ impl Core {
             Output::PauseKeyRemoval { until } => self.step(Input::ClientsPaused { until }),
             Output::ReportChanges { enabled } => self.step(Input::TrackChanges { enabled }),
             Output::PubSub(message) => self.step(Input::PubSub(message)),
-            Output::Native(_) => unreachable!("the transport routes the client core"),
+            Output::ClientIo(_) => unreachable!("the transport routes the client core"),
         }
     }
 }

@@ -35,11 +35,10 @@ pub(super) struct RespListener {
     core: usize,
     /// Whether cross-group commands should be atomic, if the cluster version supports that.
     atomic_cross_group: bool,
-    /// When the node's statistics were last aggregated.
     stats_updated_at: Time,
     /// The earliest next refresh of the gateway's cluster view, unless the map changes first.
     next_view_refresh: Time,
-    /// Whether the reactor has run since the cluster view, or this core's statistics, were last built. Building either
+    /// Whether the cluster view and this core's statistics need rebuilding because the reactor has run. Building either
     /// takes time proportional to the number of groups.
     is_view_stale: bool,
     are_stats_stale: bool,
@@ -60,20 +59,20 @@ impl RespListener {
             config.shard_map.node(config.node).map(|node| node.client_address.clone());
         let settings = Settings {
             core,
-            smp: config.cores(),
+            smp: config.core_count(),
             client_address: client_address.unwrap_or_default(),
             listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
-            forward: resp.forwards_commands,
+            proxies: resp.forwards_commands,
             timeout: COMMAND_TIMEOUT,
-            seed: node.clock.wall_offset() ^ u64::from(core).rotate_left(32),
+            seed: node.clock.wall_clock_offset() ^ u64::from(core).rotate_left(32),
             started_at: node.clock.now(),
-            wall_offset: node.clock.wall_offset(),
-            memory: config.memory_bytes,
+            wall_offset: node.clock.wall_clock_offset(),
+            memory_max: config.memory_bytes,
             process_id: std::process::id(),
             run_id: format!(
                 "{:016x}{:024x}",
                 node.superblock.incarnation.0,
-                node.clock.wall_offset()
+                node.clock.wall_clock_offset()
             ),
             directory: config.data_dir.display().to_string(),
             keepalive_seconds: KEEPALIVE_SECONDS,
@@ -91,7 +90,7 @@ impl RespListener {
         for listener in &resp.proxy_listeners {
             transport.gateway.add_plain_listener(listener.addr);
         }
-        transport.gateway.set_guard(&auth.acl);
+        transport.gateway.set_acl(&auth.acl);
         transport.gateway.limit_sizes(resp.argument_bytes_max, resp.command_bytes_max);
         match resp.cross_group {
             CrossGroupMode::Atomic => transport.gateway.commit_cross_group(),
@@ -164,7 +163,7 @@ impl RespListener {
         }
         let is_wanted = others.clone().any(|(_, core)| core.lacks_memory.load(Ordering::Relaxed));
         let (own, lacks_room) =
-            (&node.stats[self.core].lacks_memory, gateway.sync_shortage(is_wanted));
+            (&node.stats[self.core].lacks_memory, gateway.sync_memory_shortage(is_wanted));
         if own.load(Ordering::Relaxed) != lacks_room {
             own.store(lacks_room, Ordering::Relaxed);
         }
@@ -177,9 +176,10 @@ impl RespListener {
         gateway.tick(now);
     }
 
-    /// Publishes this core's number of Redis clients to the other cores.
     pub(super) fn publish_client_count(&self, node: &Node) {
-        node.stats[self.core].clients.store(self.transport.gateway.clients(), Ordering::Relaxed);
+        node.stats[self.core]
+            .clients
+            .store(self.transport.gateway.client_count(), Ordering::Relaxed);
     }
 
     pub(super) fn other_core_clients(&self, node: &Node) -> usize {
@@ -242,7 +242,7 @@ fn node_stats(node: &Node) -> NodeStats {
     let sum = |figure: fn(&SharedStats) -> &AtomicU64| {
         node.stats.iter().map(|core| figure(core).load(Ordering::Relaxed)).sum()
     };
-    let process::Usage { cpu_user, cpu_system, resident_bytes } = process::usage();
+    let process::Usage { cpu_user, cpu_system, resident_bytes } = process::resource_usage();
     NodeStats {
         keys: sum(|core| &core.keys),
         expiring_keys: sum(|core| &core.expiring_keys),

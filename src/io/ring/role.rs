@@ -19,7 +19,6 @@ pub(super) enum Role {
     ClientGreeting,
     /// A native client's connection.
     Client,
-    /// A Redis client's connection.
     Resp,
     /// A Redis client's connection that has had its last reply and is half closed. Further input is
     /// discarded.
@@ -67,13 +66,12 @@ impl Role {
     }
 }
 
-/// Why a socket is closed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CloseReason {
     #[error("closed by the other side")]
     Eof,
     #[error("ended in the middle of a frame, after {0} bytes of it")]
-    Truncated(usize),
+    TruncatedFrame(usize),
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("{0}")]
@@ -91,7 +89,7 @@ pub(super) enum CloseReason {
     #[error("malformed bytes: {0}")]
     InvalidFrame(#[from] FrameError),
     #[error(transparent)]
-    Protocol(#[from] Ending),
+    ProtocolError(#[from] Ending),
     #[error("{0} bytes of replies were not taken")]
     TooSlow(usize),
     #[error(
@@ -117,14 +115,14 @@ impl CloseReason {
     pub(super) fn is_end_of_input(&self) -> bool {
         match self {
             Self::Io(error) => is_hang_up(error),
-            other => matches!(other, Self::Eof | Self::Truncated(_)),
+            other => matches!(other, Self::Eof | Self::TruncatedFrame(_)),
         }
     }
 
-    /// Turns `Eof` into `Truncated` if the input ended after the first `kept` bytes of a frame.
+    /// Turns `Eof` into `TruncatedFrame` if the input ended after the first `kept` bytes of a frame.
     pub(super) fn with_partial_frame(self, kept: usize) -> Self {
         match self {
-            Self::Eof if kept > 0 => Self::Truncated(kept),
+            Self::Eof if kept > 0 => Self::TruncatedFrame(kept),
             other => other,
         }
     }
@@ -138,13 +136,13 @@ impl CloseReason {
             | Self::UserRevoked
             | Self::NoDescriptor
             | Self::LoginFailed(LoginError::Outdated | LoginError::Throttled)
-            | Self::Protocol(
-                Ending::Answered | Ending::Idle | Ending::Removed | Ending::Superseded,
+            | Self::ProtocolError(
+                Ending::Answered | Ending::Idle | Ending::NodeRemoved | Ending::Superseded,
             ) => true,
             // A Redis client may request the close itself, for example with `QUIT`.
             Self::ByReactor(_) => role == Role::Resp,
             Self::Io(error) if role.is_client() && is_hang_up(error) => true,
-            Self::Io(_) | Self::Protocol(Ending::HandshakeTimeout | Ending::Down) => {
+            Self::Io(_) | Self::ProtocolError(Ending::HandshakeTimeout | Ending::NodeDown) => {
                 role.is_outbound()
             }
             _ => false,

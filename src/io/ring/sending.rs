@@ -20,14 +20,13 @@ impl Core {
         self.enforce_buffer_limit();
     }
 
-    /// Sends replies to a client.
     pub(super) fn reply(&mut self, connection: ConnectionId, mut bytes: Vec<u8>) {
         let token = Token(connection.0);
         let Some(socket) = self.sockets.get_mut(token) else { return };
         self.stop_progress.record_activity(socket.role, self.now);
         self.batcher.record_reply(self.now, &mut socket.request_pattern);
         if socket.role == Role::Client {
-            let notices = self.metrics.requests.record_replies(self.now, connection, &bytes);
+            let notices = self.metrics.request_tracker.record_replies(self.now, connection, &bytes);
             let answers = trusted_frames(&bytes).count() - notices;
             socket.pending_replies = socket.pending_replies.saturating_sub(answers);
             bytes = self.auth.logins[&token].conceal_sessions(bytes);
@@ -63,7 +62,7 @@ impl Core {
         change: impl FnOnce(&mut Socket) -> io::Result<()>,
     ) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
-        let before = socket.backlog();
+        let before = socket.blocked_bytes();
         match change(socket) {
             Ok(()) => {}
             // A client that does not wait for its replies still has its commands executed.
@@ -74,7 +73,7 @@ impl Core {
             }
             Err(error) => return self.close(token, &error.into()),
         }
-        let backlog = socket.backlog();
+        let backlog = socket.blocked_bytes();
         match (socket.role, &mut self.resp) {
             (Role::Resp, Some(listener)) => {
                 let (gateway, connection) =
@@ -87,14 +86,14 @@ impl Core {
             }
             (Role::Client, _) if backlog > UNSENT_BYTES_MAX => {
                 // A gateway's connection gets a higher limit, because it carries the replies of all cores.
-                let cores = if socket.permit.is_none() { self.mesh.cores() } else { 1 };
+                let cores = if socket.fd_permit.is_none() { self.mesh.core_count() } else { 1 };
                 if backlog > UNSENT_BYTES_MAX * cores {
                     return self.close(token, &CloseReason::TooSlow(backlog));
                 }
             }
             _ => {}
         }
-        if socket.unsent() > 0 {
+        if socket.unsent_bytes() > 0 {
             return;
         }
         if let Some(reason) = socket.pending_close.take() {

@@ -16,19 +16,17 @@ use crate::system::{Clock, Notifier};
 
 pub(crate) struct Node {
     pub(crate) config: NodeConfig,
-    /// The superblock of the node's data directory.
     pub(crate) superblock: Superblock,
     /// This process has formatted the data directory.
     pub(crate) is_first_start: bool,
     pub(crate) clock: Clock,
-    /// The progress of the node's start.
-    pub(crate) startup: Reporter,
+    pub(crate) startup_reporter: Reporter,
     wakers: Arc<[CoreWaker]>,
     stopping: AtomicBool,
     /// Whether the node is stopping because it began to bootstrap a cluster that already exists.
     needs_reset: AtomicBool,
     /// The number of cores without pending replies, during shutdown.
-    pub(super) quiescent_cores: AtomicUsize,
+    pub(super) drained_cores: AtomicUsize,
     pub(super) stats: Vec<SharedStats>,
     pub(super) fd_permits: FdPermits,
 }
@@ -58,22 +56,22 @@ impl Node {
         config: NodeConfig,
         data_dir: &DataDir,
         clock: Clock,
-        startup: Reporter,
+        startup_reporter: Reporter,
         wakers: Arc<[CoreWaker]>,
     ) -> Self {
         let stats = wakers.iter().map(|_| SharedStats::default()).collect();
-        let (stopping, needs_reset, quiescent_cores) = Default::default();
+        let (stopping, needs_reset, drained_cores) = Default::default();
         let (superblock, is_first_start) = (data_dir.superblock(), data_dir.newly_formatted);
         Self {
             config,
             superblock,
             is_first_start,
             clock,
-            startup,
+            startup_reporter,
             wakers,
             stopping,
             needs_reset,
-            quiescent_cores,
+            drained_cores,
             stats,
             fd_permits: FdPermits::default(),
         }
@@ -83,7 +81,6 @@ impl Node {
         &self.wakers[usize::from(core.0)].eventfd
     }
 
-    /// Asks all cores to finish.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         self.wake_all();
@@ -101,7 +98,7 @@ impl Node {
 
     /// Stops the node because a core could not start. The others do not wait for that core.
     pub(crate) fn core_failed(&self) {
-        self.quiescent_cores.fetch_add(1, Ordering::SeqCst);
+        self.drained_cores.fetch_add(1, Ordering::SeqCst);
         self.stop();
     }
 

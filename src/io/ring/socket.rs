@@ -13,11 +13,11 @@ use sunstar_tls::Tunnel;
 
 use super::buffers::BufferUsage;
 use super::descriptors::FdPermit;
-use super::gather::Pattern;
+use super::gather::RequestPattern;
 use super::role::{CloseReason, Role};
 use crate::system::{Interest, Ring, calls};
 
-/// Output up to this size is sent through the ring; larger output is written directly.
+/// The largest send in bytes that is queued in the I/O ring. Larger output is written to the socket directly.
 const RING_SEND_MAX: usize = 32 << 10;
 /// A socket with more unsent bytes than this is not read until it has less.
 pub(super) const BACKPRESSURE_BYTES: usize = 1 << 20;
@@ -31,7 +31,6 @@ const READS_TO_UNTHROTTLE: u8 = 8;
 const KEEPALIVE_PROBES: u32 = 3;
 /// The maximum number of reads that discard a client's remaining input at shutdown.
 const DRAIN_READS_MAX: usize = 1_024;
-/// The maximum number of buffers per vectored write.
 const IO_SLICES_MAX: usize = 16;
 
 /// The maximum memory preallocated for an incomplete frame on a peer link.
@@ -45,24 +44,23 @@ pub(super) struct Detached {
     pub(super) buffered_input: AlignedBuf,
     pub(super) tls: Option<Box<Tunnel>>,
     /// The descriptor reservation, if the connection counts toward the client limit.
-    pub(super) permit: Option<FdPermit>,
+    pub(super) fd_permit: Option<FdPermit>,
 }
 
 impl Detached {
     /// Wraps a new connection with no buffered input or TLS session.
     pub(super) const fn new(stream: TcpStream, address: SocketAddr) -> Self {
-        Self { stream, address, buffered_input: AlignedBuf::new(), tls: None, permit: None }
+        Self { stream, address, buffered_input: AlignedBuf::new(), tls: None, fd_permit: None }
     }
 }
 
 pub(super) struct Socket {
     stream: TcpStream,
     /// The client's descriptor reservation. A native client without one is another node's gateway.
-    pub(super) permit: Option<FdPermit>,
-    /// The address of the other end.
+    pub(super) fd_permit: Option<FdPermit>,
     pub(super) address: SocketAddr,
     pub(super) role: Role,
-    pub(super) request_pattern: Pattern,
+    pub(super) request_pattern: RequestPattern,
     /// The TLS session, if any. With it, `input` is decrypted already and `output` encrypted.
     pub(super) tls: Option<Box<Tunnel>>,
 
@@ -99,7 +97,6 @@ pub(super) struct Socket {
     /// The reason for closing the socket, if it is to be closed once all is sent.
     pub(super) pending_close: Option<String>,
 
-    /// Bytes that the gateway holds for this connection.
     gateway_buffer_bytes: usize,
     buffer_usage: BufferUsage,
 }
@@ -107,7 +104,7 @@ pub(super) struct Socket {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReadState {
     Unwatched,
-    Watched(Interest),
+    AwaitingInput(Interest),
     /// The read watch was cancelled, and its final completion is pending.
     Cancelled,
 }
@@ -120,12 +117,12 @@ enum WriteState {
     /// The socket is full, or not connected yet.
     Blocked,
     /// The socket is full or still connecting, and the ring is polling it for writability.
-    Watched,
+    AwaitingWritable,
 }
 
 impl Socket {
     pub(super) fn new(
-        Detached { stream, address, buffered_input, tls, permit }: Detached,
+        Detached { stream, address, buffered_input, tls, fd_permit }: Detached,
         role: Role,
         buffer_usage: BufferUsage,
     ) -> io::Result<Self> {
@@ -134,10 +131,10 @@ impl Socket {
         let pending_eof = tls.as_ref().is_some_and(|it| it.is_ended()).then_some(CloseReason::Eof);
         Ok(Self {
             stream,
-            permit,
+            fd_permit,
             address,
             role,
-            request_pattern: Pattern::default(),
+            request_pattern: RequestPattern::default(),
             tls,
             input: buffered_input,
             needed_bytes: 1,
@@ -173,7 +170,7 @@ impl Socket {
             }
             WriteState::Blocked => {
                 ring.watch(tag, &self.stream, Interest::Writable);
-                self.write_state = WriteState::Watched;
+                self.write_state = WriteState::AwaitingWritable;
             }
             _ => {}
         }
@@ -186,9 +183,9 @@ impl Socket {
                     && self.throttled_reads == 0;
                 let interest = if streams { Interest::Receive } else { Interest::Readable };
                 ring.watch(tag, &self.stream, interest);
-                self.read_state = ReadState::Watched(interest);
+                self.read_state = ReadState::AwaitingInput(interest);
             }
-            (ReadState::Watched(Interest::Receive), wants)
+            (ReadState::AwaitingInput(Interest::Receive), wants)
                 if !wants || self.throttled_reads > 0 =>
             {
                 ring.cancel(tag, Interest::Receive);
@@ -200,10 +197,10 @@ impl Socket {
 
     /// Closes the socket after a final non-blocking flush. Returns how many tracked sends have newly completed.
     pub(super) fn close(mut self, tag: u64, ring: &mut Ring) -> usize {
-        if self.write_state == WriteState::Watched {
+        if self.write_state == WriteState::AwaitingWritable {
             ring.cancel(tag, Interest::Writable);
         }
-        if let ReadState::Watched(interest) = self.read_state {
+        if let ReadState::AwaitingInput(interest) = self.read_state {
             ring.cancel(tag, interest);
         }
         self.send_last_bytes();
@@ -232,7 +229,7 @@ impl Socket {
             address: self.address,
             buffered_input: AlignedBuf::copy_of(rest),
             tls: self.tls,
-            permit: self.permit,
+            fd_permit: self.fd_permit,
         })
     }
 
@@ -246,7 +243,6 @@ impl Socket {
         !self.input.is_empty()
     }
 
-    /// Whether the input stream has ended.
     pub(super) const fn has_ended(&self) -> bool {
         self.pending_eof.is_some() || self.reported_eof.is_some()
     }
@@ -345,13 +341,13 @@ impl Socket {
         Ok(input)
     }
 
-    pub(super) const fn unsent(&self) -> usize {
+    pub(super) const fn unsent_bytes(&self) -> usize {
         self.unsent_bytes
     }
 
     /// Returns the unsent bytes if the socket is not writable, and 0 otherwise.
-    pub(super) const fn backlog(&self) -> usize {
-        if matches!(self.write_state, WriteState::Blocked | WriteState::Watched) {
+    pub(super) const fn blocked_bytes(&self) -> usize {
+        if matches!(self.write_state, WriteState::Blocked | WriteState::AwaitingWritable) {
             self.unsent_bytes
         } else {
             0
@@ -470,11 +466,10 @@ impl Socket {
     }
 
     /// Bytes of memory that the connection holds, here and in the gateway.
-    pub(super) fn memory(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.buffer_usage.bytes()
     }
 
-    /// Records the `bytes` that the gateway holds for this connection.
     pub(super) fn set_gateway_bytes(&mut self, bytes: usize) {
         self.gateway_buffer_bytes = bytes;
         self.update_usage();

@@ -20,7 +20,6 @@ pub(super) struct Token(pub(super) u64);
 const INDEX_BITS: u32 = 16;
 /// The maximum number of sockets per core.
 const SOCKETS_MAX: usize = 1 << INDEX_BITS;
-/// The number of socket table entries reserved for connections with other nodes.
 const RESERVED_FOR_PEERS: usize = 4_096;
 
 impl Token {
@@ -32,21 +31,19 @@ impl Token {
 #[derive(Default)]
 pub(super) struct Sockets {
     entries: Vec<TableEntry>,
-    /// The indexes of unused table entries.
-    free: Vec<usize>,
+    free_indexes: Vec<usize>,
     /// The sockets that may have changed since I/O was last submitted, without duplicates.
     dirty_peers: Vec<Token>,
     dirty_clients: Vec<Token>,
     /// Sockets that may have buffered input ready to process.
     input_ready: Vec<Token>,
-    /// The bytes that all sockets hold.
     pub(super) buffers: BufferTotals,
 }
 
 struct TableEntry {
     /// The token of the entry's present or last socket.
     token: Token,
-    is_changed: bool,
+    is_dirty: bool,
     socket: Option<Socket>,
 }
 
@@ -84,7 +81,7 @@ impl Sockets {
     pub(super) fn get_mut(&mut self, token: Token) -> Option<&mut Socket> {
         let entry = self.entries.get_mut(token.index()).filter(|entry| entry.token == token)?;
         let socket = entry.socket.as_mut()?;
-        if !std::mem::replace(&mut entry.is_changed, true) {
+        if !std::mem::replace(&mut entry.is_dirty, true) {
             let list = if socket.role.is_client() {
                 &mut self.dirty_clients
             } else {
@@ -104,7 +101,7 @@ impl Sockets {
     /// Takes a socket out of the table. The caller must [`close`](Socket::close) it.
     pub(super) fn remove(&mut self, token: Token) -> Option<Socket> {
         self.get(token)?;
-        self.free.push(token.index());
+        self.free_indexes.push(token.index());
         self.entries[token.index()].socket.take()
     }
 
@@ -139,22 +136,23 @@ impl Sockets {
         self.input_ready.pop()
     }
 
-    /// Whether all output to clients has been sent.
     pub(super) fn all_sent(&self) -> bool {
-        self.clients().all(|(_, socket)| socket.unsent() == 0)
+        self.clients().all(|(_, socket)| socket.unsent_bytes() == 0)
     }
 
     /// Returns the client socket with the most buffered bytes, and that byte count.
     pub(super) fn heaviest_client(&self) -> Option<(Token, usize)> {
-        self.clients().map(|(token, socket)| (token, socket.memory())).max_by_key(|&(_, held)| held)
+        self.clients()
+            .map(|(token, socket)| (token, socket.memory_bytes()))
+            .max_by_key(|&(_, held)| held)
     }
 
-    pub(super) fn select(&self, wanted: impl Fn(&Socket) -> bool) -> Vec<Token> {
+    pub(super) fn matching_tokens(&self, wanted: impl Fn(&Socket) -> bool) -> Vec<Token> {
         self.all().filter(|(_, socket)| wanted(socket)).map(|(token, _)| token).collect()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.entries.len() - self.free.len()
+        self.entries.len() - self.free_indexes.len()
     }
 
     /// Ends all connections, when the core stops.
@@ -183,13 +181,13 @@ impl Sockets {
             return Err(io::Error::other(format!("{max} connections on this core")));
         }
         let socket = Some(Socket::new(handed, role, self.buffers.track(role))?);
-        let number = self.free.pop().unwrap_or_else(|| {
+        let number = self.free_indexes.pop().unwrap_or_else(|| {
             let token = Token(self.entries.len() as u64);
-            self.entries.push(TableEntry { token, is_changed: false, socket: None });
+            self.entries.push(TableEntry { token, is_dirty: false, socket: None });
             token.index()
         });
         let token = Token(self.entries[number].token.0 + SOCKETS_MAX as u64);
-        self.entries[number] = TableEntry { token, is_changed: false, socket };
+        self.entries[number] = TableEntry { token, is_dirty: false, socket };
         // `get_mut` marks the socket as changed, so that the event loop starts polling it.
         self.get_mut(token);
         Ok(token)
@@ -205,7 +203,7 @@ fn submit(
     for token in changed.drain(..) {
         let entry = &mut entries[token.index()];
         if let Some(socket) = entry.socket.as_mut().filter(|_| entry.token == token) {
-            entry.is_changed = false;
+            entry.is_dirty = false;
             socket.submit(token.0, ring);
             if socket.is_input_ready() {
                 unread.push(token);

@@ -4,7 +4,6 @@ use sunstar_base::Time;
 
 use super::role::Role;
 
-/// The progress of a core's graceful shutdown.
 #[derive(Debug, Default)]
 pub(super) struct StopProgress {
     /// The time of the last client request or reply, or of the last event-loop stall.
@@ -13,11 +12,9 @@ pub(super) struct StopProgress {
     pub(super) last_turn_at: Time,
     /// When the core began to hand over the groups that it leads.
     pub(super) handover_began_at: Option<Time>,
-    /// When the core stopped accepting connections.
     pub(super) stopped_accepting_at: Option<Time>,
-    /// When the core stopped reading clients' requests.
     pub(super) stopped_reading_at: Option<Time>,
-    /// Whether this core is counted in `Node::quiescent_cores` as having no pending replies.
+    /// Whether this core is counted in `Node::drained_cores` as having no pending replies.
     pub(super) reported_drained: bool,
     /// Whether no core of the node has pending replies.
     pub(super) all_drained: bool,

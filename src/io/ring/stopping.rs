@@ -26,12 +26,12 @@ const QUIET_PERIOD: Micros = Micros::from_millis(100);
 /// A gap between event-loop turns that restarts `QUIET_PERIOD`, since the core could not observe client traffic during it.
 const TURN_GAP_MAX: Micros = Micros::from_millis(50);
 /// The maximum time for which a stopping core keeps redirecting active clients.
-const REDIRECT_TIME: Micros = Micros::from_secs(1);
+const REDIRECT_PERIOD_MAX: Micros = Micros::from_secs(1);
 /// How long a stopping core waits for pending replies. It exceeds the Redis command timeout.
 const DRAIN_TIMEOUT: Micros = Micros::from_secs(5);
 
 /// The maximum time that a core takes to stop after transferring its leaderships.
-pub(crate) const SHUTDOWN_TIME_MAX: Micros = Micros(REDIRECT_TIME.0 + DRAIN_TIMEOUT.0);
+pub(crate) const SHUTDOWN_TIME_MAX: Micros = Micros(REDIRECT_PERIOD_MAX.0 + DRAIN_TIMEOUT.0);
 
 /// A large offset added to the count of drained cores once all are drained, so that later decrements cannot undo that
 /// state.
@@ -45,7 +45,7 @@ impl Core {
             return;
         }
         if std::mem::take(&mut self.stop_progress.reported_drained) {
-            self.node.quiescent_cores.fetch_sub(1, Ordering::SeqCst);
+            self.node.drained_cores.fetch_sub(1, Ordering::SeqCst);
         }
         self.serve_delayed_requests();
         // Keep ticks frequent, because they drive the shutdown when there are no other events.
@@ -85,21 +85,21 @@ impl Core {
         // A client with a pending reply is not idle: it will send again once it gets the reply.
         let is_silent =
             self.now.since(self.stop_progress.last_activity) >= QUIET_PERIOD && self.is_drained();
-        is_silent || self.now.since(since) >= REDIRECT_TIME
+        is_silent || self.now.since(since) >= REDIRECT_PERIOD_MAX
     }
 
     /// Whether the event loop may exit, because all cores are drained or draining has timed out.
-    pub(super) fn is_finished(&mut self) -> bool {
+    pub(super) fn may_exit(&mut self) -> bool {
         let Some(since) = self.stop_progress.stopped_reading_at else { return false };
-        let (node, cores) = (self.node.clone(), self.mesh.cores());
+        let (node, cores) = (self.node.clone(), self.mesh.core_count());
         if !self.stop_progress.reported_drained && self.is_drained() {
             self.stop_progress.reported_drained = true;
-            if node.quiescent_cores.fetch_add(1, Ordering::SeqCst) + 1 == cores {
-                node.quiescent_cores.fetch_add(ALL_DRAINED_FLAG, Ordering::SeqCst);
+            if node.drained_cores.fetch_add(1, Ordering::SeqCst) + 1 == cores {
+                node.drained_cores.fetch_add(ALL_DRAINED_FLAG, Ordering::SeqCst);
                 node.wake_all();
             }
         }
-        self.stop_progress.all_drained = node.quiescent_cores.load(Ordering::SeqCst) >= cores;
+        self.stop_progress.all_drained = node.drained_cores.load(Ordering::SeqCst) >= cores;
         let is_done = self.stop_progress.all_drained && self.reactor.is_quiescent();
         let is_late = self.now.since(since) > DRAIN_TIMEOUT;
         if is_late && !is_done {

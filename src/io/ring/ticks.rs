@@ -13,7 +13,6 @@ const STALL_THRESHOLD: Micros = Micros::from_secs(1);
 /// Schedules a core's ticks, and detects stalls from the gaps between them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Ticks {
-    /// The time of the last tick.
     last_tick_at: Option<Time>,
     /// Whether the core had work since the last tick, and in the interval before it.
     is_busy: bool,
@@ -24,8 +23,7 @@ pub(super) struct Ticks {
 }
 
 impl Ticks {
-    /// When the next tick is due.
-    pub(super) fn next(&self) -> Time {
+    pub(super) fn next_tick_at(&self) -> Time {
         let interval =
             if self.is_busy || self.was_busy { TICK_INTERVAL } else { IDLE_TICK_INTERVAL };
         self.last_tick_at.map_or(Time(0), |last| last + interval)
@@ -46,11 +44,10 @@ impl Ticks {
         })
     }
 
-    pub(super) fn stalls(&self) -> u64 {
+    pub(super) fn stall_count(&self) -> u64 {
         self.stall_count
     }
 
-    /// Returns the longest gap between two ticks, in milliseconds.
     pub(super) fn longest_gap_ms(&self) -> u64 {
         self.longest_gap.0 / 1_000
     }
@@ -67,6 +64,6 @@ mod tests {
         assert_eq!(ticks.tick(Time(11_000)), None);
         assert_eq!(ticks.tick(Time(1_511_000)), Some(Micros(1_500_000)));
         assert_eq!(ticks.tick(Time(1_521_000)), None);
-        assert_eq!((ticks.stalls(), ticks.longest_gap_ms()), (1, 1_500));
+        assert_eq!((ticks.stall_count(), ticks.longest_gap_ms()), (1, 1_500));
     }
 }

@@ -1,7 +1,9 @@
 //! One event-loop turn: processes pending input, runs the reactor, and queues the I/O that it requests.
 
 use sunstar_base::{CoreId, Time};
-use sunstar_reactor::{Close, CoreMessage, CoreSend, Effects, Input, LocalReplies, Reply};
+use sunstar_reactor::{
+    CloseConnection, CoreMessage, CoreSend, Effects, Input, LocalReplies, Reply,
+};
 use sunstar_wire::client::is_local;
 
 use super::authentication::Requester;
@@ -25,13 +27,13 @@ impl Core {
         self.now = began;
         self.auth.handshakes.reads_this_turn = 0;
         self.advance_shutdown();
-        let is_tick = began >= self.ticks.next();
+        let is_tick = began >= self.ticks.next_tick_at();
         self.report_replay(is_tick);
         if is_tick {
             self.on_tick();
         }
-        if let Some(contention) = &mut self.contention {
-            contention.turns += 1;
+        if let Some(contention) = &mut self.cpu_contention {
+            contention.loop_turns += 1;
         }
         self.receive_messages();
         self.handle_completions();
@@ -85,7 +87,7 @@ impl Core {
                 self.acceptor.drain_events(&mut self.ring);
                 self.poll_background();
             }
-            Completion::Readable(tag) => self.read(Token(tag)),
+            Completion::Readable(tag) => self.read_socket(Token(tag)),
             Completion::Writable(tag) => self.update_output(Token(tag), Socket::on_writable),
             Completion::ReceiveFailed(tag, error) => {
                 if let Some(socket) = self.sockets.get_mut(Token(tag)) {
@@ -182,12 +184,12 @@ impl Core {
         if let Some(listener) = &mut self.resp
             && !effects.invalidations.is_empty()
         {
-            listener.transport.gateway.keys_changed(std::mem::take(&mut effects.invalidations));
+            listener.transport.gateway.on_keys_changed(std::mem::take(&mut effects.invalidations));
         }
         for message in effects.pubsub.drain(..) {
             self.pass_to_gateway(message);
         }
-        for Close { connection, reason } in effects.closes.drain(..) {
+        for CloseConnection { connection, reason } in effects.closes.drain(..) {
             match &mut self.resp {
                 Some(listener) if is_local(connection) => {
                     tracing::error!(core = %self.id, reason, "the reactor could not read a frame of the gateway's");
@@ -252,14 +254,14 @@ impl Core {
         self.pump_exports();
         self.disk.advance_end_mark(self.now, self.reactor.durable_log_end());
         if let Some(free_bytes) = self.disk.maybe_measure_space(self.now) {
-            self.reactor.note_free_space(free_bytes);
+            self.reactor.record_free_space(free_bytes);
             self.reactor_deadline = self.reactor.deadline();
         }
-        if let Some(contention) = &mut self.contention
+        if let Some(contention) = &mut self.cpu_contention
             && let Some(wait) =
                 contention.maybe_measure(self.now, self.peering.map(), cpus::run_queue_time)
         {
-            self.reactor.note_cpu_wait(wait);
+            self.reactor.record_cpu_wait(wait);
         }
         if self.purge_policy.is_period_over(self.now)
             && self.purge_policy.is_due(
@@ -285,8 +287,10 @@ impl Core {
 
     /// Notifies the reactor and the gateway if the wall clock was set or has drifted, which has to be detected by polling.
     fn check_wall_clock(&mut self) {
-        let Some(offset) = self.node.clock.changed_wall_offset(self.wall_offset) else { return };
-        self.wall_offset = offset;
+        let Some(offset) = self.node.clock.changed_wall_offset(self.wall_clock_offset) else {
+            return;
+        };
+        self.wall_clock_offset = offset;
         self.step(Input::WallClockChanged { offset });
         if let Some(listener) = &mut self.resp {
             listener.transport.gateway.set_wall_offset(offset);
@@ -294,7 +298,7 @@ impl Core {
     }
 
     fn receive_messages(&mut self) {
-        for from in 0..self.mesh.cores() {
+        for from in 0..self.mesh.core_count() {
             for _ in 0..MESSAGES_PER_TURN {
                 let Some(letter) = self.mesh.receive(from) else { break };
                 let from = CoreId(u16::try_from(from).expect("cores are numbered by u16"));
@@ -329,7 +333,7 @@ impl Core {
             }
             MeshMessage::LeaderZone(nodes) => self.step(Input::LeaderZone { nodes: &nodes }),
             MeshMessage::StatusRequest { ticket, detail } => {
-                let report = Box::new(self.report(detail));
+                let report = Box::new(self.status_report(detail));
                 self.mesh.send(from, MeshMessage::Status { ticket, report });
             }
             MeshMessage::Status { ticket, report } => self.collect_report(ticket, *report),

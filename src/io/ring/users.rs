@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use sunstar_acl::{Edit, EditAnswer, EditorOutput, Event, Login, LoginError, Reason};
+use sunstar_acl::{DenialReason, Edit, EditAnswer, EditorOutput, Event, Login, LoginError};
 use sunstar_admin::{AuthRequest, Denied, Query, Responder, UnappliedSetting};
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_client::Credentials;
@@ -26,9 +26,9 @@ impl Core {
     /// Refreshes every connection's permissions, and closes connections whose user no longer exists.
     pub(super) fn refresh_permissions(&mut self) {
         if let Some(listener) = &mut self.resp {
-            listener.transport.gateway.set_guard(&self.auth.acl);
+            listener.transport.gateway.set_acl(&self.auth.acl);
         }
-        for token in self.sockets.select(|socket| socket.role == Role::Client) {
+        for token in self.sockets.matching_tokens(|socket| socket.role == Role::Client) {
             let renewed =
                 self.auth.logins.get(&token).and_then(|it| it.refresh(&self.auth.acl.borrow()));
             match renewed {
@@ -56,8 +56,8 @@ impl Core {
             .flat_map(RespConfig::all_listeners)
             .map(|(listener, _)| listener.addr);
         let mut addresses = listeners.chain([config.client_addr]).chain(config.admin_addr);
-        guard.is_open()
-            && !guard.policy().protected_mode
+        guard.needs_no_password()
+            && !guard.login_policy().protected_mode
             && addresses.any(|it| !it.ip().is_loopback())
     }
 
@@ -74,7 +74,7 @@ impl Core {
     /// Warns once if the node was started with a password that the cluster's users do not have.
     fn warn_of_ignored_password(&mut self) {
         let guard = self.auth.acl.borrow();
-        if guard.freshness() == Freshness::Current
+        if guard.users_freshness() == Freshness::Current
             && !std::mem::replace(&mut self.auth.has_compared_password, true)
             && guard.ignores_first_password()
         {
@@ -108,10 +108,10 @@ impl Core {
         context: &'static str,
     ) -> Result<Login, LoginError> {
         let (mut guard, parts) = (self.auth.acl.borrow_mut(), credentials.map(Credentials::parts));
-        let login = guard.admit(parts, from.ip(), self.now);
-        if let (Err(LoginError::Wrong), Some((user, _))) = (&login, parts) {
+        let login = guard.handshake(parts, from.ip(), self.now);
+        if let (Err(LoginError::Invalid), Some((user, _))) = (&login, parts) {
             let event = Event {
-                reason: Reason::Auth,
+                reason: DenialReason::Auth,
                 context,
                 object: b"AUTH".to_vec(),
                 user: user.to_vec(),
@@ -126,18 +126,18 @@ impl Core {
         admission: AuthRequest,
         asker: Responder<Result<String, Denied>>,
     ) {
-        let freshness = self.auth.acl.borrow().freshness();
+        let freshness = self.auth.acl.borrow().users_freshness();
         if freshness == Freshness::Outdated
             && self.auth.deferred_queries.len() < PENDING_REQUESTS_MAX
         {
             return self.auth.deferred_queries.push(Query::Authorize(admission, asker));
         }
-        let AuthRequest { credentials, from, permission, route } = admission;
+        let AuthRequest { credentials, client: from, permission, route } = admission;
         asker.answer(match self.log_in(credentials.as_ref(), from, "admin") {
             Err(error) => Err(Denied::LoginFailed(error)),
             Ok(login) if !permission.is_held_by(login.user()) => {
                 let (object, user) = (route.into_bytes(), login.user().name().to_vec());
-                let event = Event { reason: Reason::Command, context: "admin", object, user };
+                let event = Event { reason: DenialReason::Command, context: "admin", object, user };
                 self.auth.acl.borrow_mut().log.add(event, format!("addr={from}"), self.now);
                 Err(Denied::MissingPermission(permission))
             }
@@ -150,7 +150,7 @@ impl Core {
 
     /// Submits a change to the user table editor. Runs on core 0.
     pub(super) fn edit_users(&mut self, asker: Requester, (author, edit): (String, Edit)) {
-        self.auth.user_editor.request(asker, author, edit, self.now);
+        self.auth.user_editor.enqueue(asker, author, edit, self.now);
         self.pump_editor();
     }
 

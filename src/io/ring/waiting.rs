@@ -16,14 +16,15 @@ impl Core {
         self.mesh.flush(&mut self.ring);
         self.sockets.submit_to_clients(&mut self.ring);
 
-        let until_tick = WaitParams { min_events: 1, timeout: self.ticks.next().since(self.now) };
+        let until_tick =
+            WaitParams { min_events: 1, timeout: self.ticks.next_tick_at().since(self.now) };
         let mut wait = self.batcher.wait_hint(self.now).unwrap_or(until_tick);
         let pipelines_due = self.resp.as_ref().and_then(|it| it.transport.gateway.turn_deadline());
         let precise = [
             pipelines_due,
-            self.reactor.write_due(),
-            self.reactor.reads_due(),
-            self.reactor.batch_due(),
+            self.reactor.log_write_deadline(),
+            self.reactor.read_deadline(),
+            self.reactor.batch_deadline(),
         ];
         for due in precise.into_iter().flatten() {
             wait.timeout = wait.timeout.min(due.since(self.now));
@@ -46,7 +47,7 @@ impl Core {
         self.mesh.mark_awake();
     }
 
-    /// Spins, if the core has a CPU of its own: waking takes longer than a short turn. Returns whether the wait is over.
+    /// Busy-polls on a dedicated CPU, to avoid the latency of waking up. Returns whether the wait is over.
     fn busy_poll(&mut self, at_most: Micros) -> bool {
         let config = &self.node.config;
         let span = Micros(config.idle_poll_time_us);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sunstar_resp::Loading;
 use sunstar_tls::Stream;
-use sunstar_wire::resp::{Limits, RequestParser, Step};
+use sunstar_wire::resp::{Limits, ParseStep, RequestParser};
 
 use crate::data_dir::Progress;
 
@@ -32,15 +32,15 @@ pub(super) fn serve_client(mut stream: impl Stream, progress: &Arc<Progress>) ->
         let (loading, mut replies) = (Loading::new(progress.percent(), true), String::new());
         let step = loop {
             let step = parser.step(&input, &PARSER_LIMITS);
-            let Ok(Step::Command(length)) = step else { break step };
+            let Ok(ParseStep::Command(length)) = step else { break step };
             if !parser.is_empty() {
-                replies += &reply(parser.argument(&input, 0), loading);
+                replies += &loading_reply(parser.argument(&input, 0), loading);
             }
             input.drain(..length);
         };
         let gives_up = step.is_err() || input.len() > REQUEST_BYTES_MAX;
         if gives_up {
-            replies += &reply(b"", loading);
+            replies += &loading_reply(b"", loading);
         }
         stream.write_all(replies.as_bytes())?;
         stream.flush()?;
@@ -53,7 +53,7 @@ pub(super) fn serve_client(mut stream: impl Stream, progress: &Arc<Progress>) ->
 
 /// The reply to a command while the node loads. Some libraries wait for `loading:0` in `INFO`
 /// before they send anything else.
-fn reply(name: &[u8], loading: Loading) -> String {
+fn loading_reply(name: &[u8], loading: Loading) -> String {
     if !name.eq_ignore_ascii_case(b"info") {
         return format!("-{}\r\n", loading.error());
     }

@@ -22,12 +22,10 @@ use crate::data_dir::Progress;
 use crate::security::{Port, Security};
 use crate::system::{Clock, service_manager, threads};
 
-/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::admin::starting";
 
 /// How often the ports are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often the progress is logged.
 const LOG_INTERVAL: Micros = Micros::from_secs(1);
 /// How often progress is logged while replay is stalled for lack of a quorum or memory.
 const STALLED_LOG_INTERVAL: Micros = Micros::from_secs(10);
@@ -37,7 +35,6 @@ const LOADING_REPLY_DELAY: Micros = Micros::from_secs(1);
 const CLIENTS_MAX: u64 = 128;
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
-/// The maximum size of an HTTP request in bytes.
 const REQUEST_BYTES_MAX: usize = 4096;
 
 /// Clones of the listeners, which the startup thread serves until the cores are loaded.
@@ -53,7 +50,7 @@ pub(crate) struct Reporter {
     started_at: Time,
     clock: Clock,
     /// Sends each new phase to the reporting thread, which exits when this is dropped.
-    phases: Sender<Phase>,
+    phase_sender: Sender<Phase>,
 }
 
 /// A node's startup phase before its cores are loaded.
@@ -78,7 +75,7 @@ impl Reporter {
         ports: Ports,
     ) -> io::Result<Self> {
         let progress = Arc::new(Progress::new(cores));
-        let (phases, inbox) = channel();
+        let (phase_sender, inbox) = channel();
         let started_at = clock.now();
         let teller = ReporterThread {
             node,
@@ -89,17 +86,17 @@ impl Reporter {
         };
         let tell = move || teller.run(ports, &inbox);
         threads::spawn("starting", tell)?;
-        Ok(Self { progress, started_at, clock, phases })
+        Ok(Self { progress, started_at, clock, phase_sender })
     }
 
     /// Reports that the node is discovering its cluster. `obstacle` says what it is waiting for, if anything.
     pub(crate) fn report_discovering(&self, obstacle: Option<String>) {
-        _ = self.phases.send(Phase::Discovering(obstacle));
+        _ = self.phase_sender.send(Phase::Discovering(obstacle));
     }
 
     /// Reports that the node has identified its cluster, which has `nodes` nodes, and is loading.
     pub(crate) fn report_loading(&self, nodes: usize) {
-        _ = self.phases.send(Phase::Loading { is_single_node: nodes == 1 });
+        _ = self.phase_sender.send(Phase::Loading { is_single_node: nodes == 1 });
     }
 
     /// Notes that a core has applied its log. The last core logs a summary of the recovery.
@@ -118,7 +115,6 @@ impl Reporter {
     }
 }
 
-/// The state of the thread that reports startup progress.
 struct ReporterThread {
     node: NodeId,
     phase: Phase,
@@ -137,7 +133,7 @@ impl ReporterThread {
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{}", self.status_line());
                 if waits {
                     interval = STALLED_LOG_INTERVAL;
-                    service_manager::ready(&self.status_line());
+                    service_manager::notify_ready(&self.status_line());
                 } else {
                     service_manager::notify_recovering(&self.status_line());
                 }
@@ -174,7 +170,7 @@ impl ReporterThread {
         let (mut told_left, mut is_awaited) =
             (u64::MAX, self.phase == Phase::Loading { is_single_node: true });
         if !is_awaited {
-            service_manager::ready(&self.status_line());
+            service_manager::notify_ready(&self.status_line());
         }
         while !self.progress.is_recovered() {
             let left = self.progress.entries_left();
@@ -188,14 +184,14 @@ impl ReporterThread {
                 if is_awaited {
                     service_manager::notify_recovering(&line);
                 } else {
-                    service_manager::ready(&line);
+                    service_manager::notify_ready(&line);
                 }
             }
             if !goes_on() {
                 return;
             }
         }
-        service_manager::ready("running");
+        service_manager::notify_ready("running");
     }
 
     fn is_due(&self, told_at: &mut Time, interval: Micros) -> bool {
@@ -304,7 +300,7 @@ fn open_stream(
 /// Reads an HTTP request, or as much of it as arrives in time.
 fn read_request(stream: &mut impl Read) -> io::Result<String> {
     let mut request = String::new();
-    while !is_complete(&request) && request.len() < REQUEST_BYTES_MAX {
+    while !is_request_complete(&request) && request.len() < REQUEST_BYTES_MAX {
         let mut bytes = [0; 512];
         match stream.read(&mut bytes)? {
             0 => break,
@@ -316,7 +312,7 @@ fn read_request(stream: &mut impl Read) -> io::Result<String> {
 
 /// Whether an HTTP request is complete. The body counts, because closing with unread bytes would
 /// reset the connection before the answer is read.
-fn is_complete(request: &str) -> bool {
+fn is_request_complete(request: &str) -> bool {
     let Some((head, body)) = request.split_once("\r\n\r\n") else { return false };
     let mut fields = head.lines().filter_map(|line| line.split_once(':'));
     let length = fields.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));

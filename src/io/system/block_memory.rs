@@ -34,7 +34,6 @@ impl BlockMemory {
         }
     }
 
-    /// Returns the allocated size in bytes.
     pub(crate) fn capacity(&self) -> usize {
         self.storage.len()
     }

@@ -6,7 +6,6 @@ thread_local! {
     static CALLS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Counts one system call of this thread.
 pub(crate) fn count_syscall() {
     CALLS.set(CALLS.get() + 1);
 }

@@ -12,7 +12,7 @@ pub(crate) struct Clock {
     /// The time since boot when the process started.
     origin: Duration,
     /// The offset from `Time` to the wall clock at the start, in µs.
-    wall_offset: u64,
+    wall_clock_offset: u64,
 }
 
 /// The `Time` at process start, in µs. It is nonzero so that earlier times are representable.
@@ -24,17 +24,17 @@ const WALL_SHIFT_MIN: u64 = 20_000;
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        let clock = Self { origin: since_boot(), wall_offset: 0 };
-        Self { wall_offset: clock.wall_offset_now(), ..clock }
+        let clock = Self { origin: time_since_boot(), wall_clock_offset: 0 };
+        Self { wall_clock_offset: clock.wall_offset_now(), ..clock }
     }
 
     pub(crate) fn now(&self) -> Time {
-        Time(START_TIME_US + micros(since_boot().saturating_sub(self.origin)))
+        Time(START_TIME_US + to_micros(time_since_boot().saturating_sub(self.origin)))
     }
 
     /// The offset from `Time` to the wall clock at the start. It differs for every run of a node.
-    pub(crate) fn wall_offset(&self) -> u64 {
-        self.wall_offset
+    pub(crate) fn wall_clock_offset(&self) -> u64 {
+        self.wall_clock_offset
     }
 
     /// Returns the current offset from `Time` to the wall clock, if it has shifted from `known`.
@@ -48,7 +48,6 @@ impl Clock {
         WallTime(now.0.saturating_add(self.wall_offset_now()))
     }
 
-    /// Seconds since the process began.
     pub(crate) fn uptime_seconds(&self) -> u64 {
         (self.now().0 - START_TIME_US) / 1_000_000
     }
@@ -56,13 +55,13 @@ impl Clock {
     #[expect(clippy::disallowed_methods, reason = "the one place where the server reads clocks")]
     fn wall_offset_now(&self) -> u64 {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-        micros(wall).saturating_sub(self.now().0)
+        to_micros(wall).saturating_sub(self.now().0)
     }
 }
 
 /// The time since the machine was booted, including suspensions, which `Instant` leaves out.
 #[expect(unsafe_code, reason = "by libc, so that tests can put wrong clocks in its place")]
-fn since_boot() -> Duration {
+fn time_since_boot() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `clock_gettime` writes only to `time`, which outlives the call.
     let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
@@ -86,7 +85,7 @@ pub(crate) fn is_clock_synchronized() -> io::Result<bool> {
     Ok(state.maxerror < UNSYNCHRONIZED_ERROR)
 }
 
-fn micros(span: Duration) -> u64 {
+fn to_micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).expect("five hundred thousand years fit")
 }
 
@@ -97,7 +96,7 @@ mod tests {
     #[test]
     fn wall_clock_shift_is_reported_only_if_it_happened() {
         let clock = Clock::start();
-        let known = clock.wall_offset();
+        let known = clock.wall_clock_offset();
         assert_eq!(clock.changed_wall_offset(known), None);
         let before = known - 2 * WALL_SHIFT_MIN;
         let moved = clock.changed_wall_offset(before).expect("it was set ahead since");

@@ -33,10 +33,9 @@ pub(crate) struct Epoll {
     descriptor: OwnedFd,
     /// The descriptor of each tag that is watched, and the events that are still awaited.
     watches: Map<u64, (RawFd, EventFlags)>,
-    threads: TransferThreads,
+    file_io_threads: TransferThreads,
     /// Whether a failed epoll registration has already been logged.
     has_warned: bool,
-    /// A reusable buffer for the results of `epoll_wait`.
     events: Vec<Event>,
     pub(super) completions: Vec<Completion>,
 }
@@ -51,7 +50,7 @@ impl Epoll {
         Ok(Self {
             descriptor,
             watches: Map::default(),
-            threads: TransferThreads::start(&bell)?,
+            file_io_threads: TransferThreads::start(&bell)?,
             has_warned: false,
             events: Vec::with_capacity(EVENTS_MAX),
             completions: Vec::new(),
@@ -75,11 +74,11 @@ impl Epoll {
         self.completions.push(Completion::Sent(tag, bytes, sent.map_err(Into::into)));
     }
 
-    pub(super) fn transfer(&mut self, transfer: FileIo) {
-        self.threads.submit(transfer);
+    pub(super) fn submit_file_io(&mut self, transfer: FileIo) {
+        self.file_io_threads.submit(transfer);
     }
 
-    /// Waits for I/O. Returns after the first event, regardless of `wait.events`.
+    /// Waits for I/O. Returns after the first event, even if `wait.min_events` is higher.
     pub(super) fn wait(&mut self, wait: WaitParams) -> bool {
         let may_sleep =
             wait.min_events > 0 && !self.completions.iter().any(Completion::counts_toward_wait);
@@ -88,7 +87,7 @@ impl Epoll {
             Err(error) => die("waiting for I/O", &error),
         }
         // Report completed file I/O first, because its clients have waited longest.
-        self.completions.extend(std::iter::from_fn(|| self.threads.take_completion()));
+        self.completions.extend(std::iter::from_fn(|| self.file_io_threads.take_completion()));
         let mut events = std::mem::take(&mut self.events);
         for Event { flags, data } in events.drain(..) {
             let has_ended = flags.intersects(EventFlags::ERR | EventFlags::HUP);
@@ -101,7 +100,7 @@ impl Epoll {
 
     /// Yields to busy file I/O threads, which share the CPU of a pinned, spinning core.
     pub(super) fn yield_to_transfers(&self) {
-        if self.threads.is_busy() {
+        if self.file_io_threads.is_busy() {
             std::thread::yield_now();
         }
     }

@@ -21,13 +21,13 @@ const REPORT_SECONDS_MAX: u32 = 5;
 static HANDLER_STATE: OnceLock<HandlerState> = OnceLock::new();
 
 struct HandlerState {
-    report: fn(c_int),
+    report_crash: fn(c_int),
     /// The previously installed signal actions, in the order of [`SIGNALS`].
     previous_actions: [libc::sigaction; SIGNALS.len()],
 }
 
-/// Installs handlers that call `report` on the thread that gets a fatal signal, which then terminates the process as usual.
-pub(crate) fn on_fatal_signal(report: fn(c_int)) {
+/// Installs handlers that call `report_crash` on the thread that gets a fatal signal, which then terminates the process as usual.
+pub(crate) fn on_fatal_signal(report_crash: fn(c_int)) {
     let install = |signal| {
         // SAFETY: zeros are a valid `sigaction`, both structs outlive the call, and `handle` has the signature that
         // `SA_SIGINFO` demands.
@@ -40,7 +40,8 @@ pub(crate) fn on_fatal_signal(report: fn(c_int)) {
             before
         }
     };
-    HANDLER_STATE.get_or_init(|| HandlerState { report, previous_actions: SIGNALS.map(install) });
+    HANDLER_STATE
+        .get_or_init(|| HandlerState { report_crash, previous_actions: SIGNALS.map(install) });
 }
 
 /// Installs an alternate signal stack for this thread. It is never freed, and unused until a crash.
@@ -57,7 +58,7 @@ extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) 
     // SAFETY: `alarm` takes no pointer and is async-signal-safe (signal-safety(7)).
     unsafe { libc::alarm(REPORT_SECONDS_MAX) };
     let before = HANDLER_STATE.get().and_then(|handling| {
-        (handling.report)(signal);
+        (handling.report_crash)(signal);
         handling.previous_actions.get(SIGNALS.iter().position(|&it| it == signal)?)
     });
     // SAFETY: the kernel passes a valid `info`, `before` is an action that it gave us, and all three calls are safe in

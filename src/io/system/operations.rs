@@ -41,7 +41,6 @@ pub(crate) enum Completion {
     ReceiveFailed(u64, io::Error),
     Sent(u64, Vec<u8>, io::Result<usize>),
     FileIoDone(FileIo, io::Result<usize>),
-    /// A `Ring::wake` failed.
     WakeFailed(u64),
 }
 

@@ -8,16 +8,13 @@ use sunstar_base::Micros;
 /// The CPU time that the process has used so far, and its memory now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// CPU time in user mode.
     pub(crate) cpu_user: Micros,
-    /// CPU time in the kernel.
     pub(crate) cpu_system: Micros,
-    /// Bytes of resident memory.
     pub(crate) resident_bytes: u64,
 }
 
 /// Returns the process's CPU time and memory usage, or zeros if they are unavailable.
-pub(crate) fn usage() -> Usage {
+pub(crate) fn resource_usage() -> Usage {
     let text = read_to_string("/proc/self/stat").unwrap_or_default();
     parse_usage(&text).unwrap_or_default()
 }
@@ -35,7 +32,6 @@ fn parse_usage(text: &str) -> Option<Usage> {
     })
 }
 
-/// Fills `bytes` from the system's secure random source.
 pub(crate) fn fill_secure_random(bytes: &mut [u8]) {
     let filled = File::open("/dev/urandom").and_then(|mut file| file.read_exact(bytes));
     filled.expect("the node would not have been formatted without this file");
@@ -47,7 +43,7 @@ mod tests {
 
     #[test]
     fn usage_is_parsed_with_any_process_name() {
-        assert!(usage().resident_bytes > 100_000, "{:?}", usage());
+        assert!(resource_usage().resident_bytes > 100_000, "{:?}", resource_usage());
         let text = "7 (a) b) S 1 7 7 0 -1 4194560 90 0 0 0 300 200 0 0 20 0 1 0 5 9999 25 1 1";
         let ticks = rustix::param::clock_ticks_per_second();
         let usage = parse_usage(text).expect("all fields");

@@ -13,7 +13,6 @@ use io_uring::IoUring;
 use io_uring::types::BufRingEntry;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 
-/// The ID of the buffer group in the ring.
 pub(super) const GROUP_ID: u16 = 0;
 /// The number of receive buffers. Their entry list fills one page, the only locked memory that they need.
 const COUNT: u16 = 256;
@@ -27,7 +26,7 @@ pub(super) struct ReceiveBuffers {
     tail: u16,
 }
 
-/// Received bytes, aligned for frames. To be given back by `Ring::recycle`.
+/// A buffer of received bytes, aligned for frames. It must be returned with `Ring::recycle`.
 pub(crate) struct Buffer {
     start: *mut u8,
     length: usize,
@@ -51,7 +50,7 @@ impl ReceiveBuffers {
     ///
     /// # Safety
     /// A completion must just have reported `length` bytes in buffer `id`.
-    pub(super) unsafe fn take(&self, id: u16, length: usize) -> Buffer {
+    pub(super) unsafe fn take_filled(&self, id: u16, length: usize) -> Buffer {
         assert!(id < COUNT && length <= BUFFER_BYTES.into(), "{length} bytes in buffer {id}");
         Buffer { start: self.buffer_ptr(id), length, id }
     }

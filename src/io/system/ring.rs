@@ -87,10 +87,10 @@ impl Ring {
     }
 
     /// Queues a file read or write. File operations may complete in any order.
-    pub(crate) fn transfer(&mut self, transfer: FileIo) {
+    pub(crate) fn queue_io(&mut self, transfer: FileIo) {
         match self {
-            Self::Uring(ring) => ring.transfer(transfer),
-            Self::Epoll(epoll) => epoll.transfer(transfer),
+            Self::Uring(ring) => ring.submit_file_io(transfer),
+            Self::Epoll(epoll) => epoll.submit_file_io(transfer),
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// How far each progress report postpones the unit's start timeout.
 const TIMEOUT_EXTENSION: Duration = Duration::from_mins(1);
-/// How long a full socket may block the sender.
+/// How long sending a notification may block while systemd's socket is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reports recovery progress and extends systemd's start timeout, so that recovery never times out.
@@ -19,23 +19,23 @@ pub(crate) fn notify_recovering(progress: &str) {
 
 /// Reports readiness once local startup is complete. Readiness does not wait for a quorum: `systemctl start` on the
 /// first host would block until the operator had started the others.
-pub(crate) fn ready(status: &str) {
+pub(crate) fn notify_ready(status: &str) {
     notify(&format!("READY=1\nSTATUS={status}"));
 }
 
-pub(crate) fn stopping() {
+pub(crate) fn notify_stopping() {
     notify("STOPPING=1\nSTATUS=transferring leaderships");
 }
 
 fn notify(message: &str) {
     if let Some(name) = std::env::var_os("NOTIFY_SOCKET")
-        && let Err(error) = send(&name, message)
+        && let Err(error) = send_notification(&name, message)
     {
         tracing::warn!(socket = %name.display(), %error, "cannot notify the service manager");
     }
 }
 
-fn send(name: &OsStr, message: &str) -> io::Result<()> {
+fn send_notification(name: &OsStr, message: &str) -> io::Result<()> {
     let address = match name.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(name)?,

@@ -1,6 +1,6 @@
-//! The threads that read and write a core's log when `io_uring` is unavailable.
+//! The threads that read and write a core's log when `check_io_uring` is unavailable.
 //!
-//! They perform the same operations on the same open files as `io_uring` would, so completed writes are equally durable.
+//! They perform the same operations on the same open files as `check_io_uring` would, so completed writes are equally durable.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -16,20 +16,19 @@ const THREADS_MAX: usize = 8;
 
 pub(super) struct TransferThreads {
     /// The I/O threads. There is at least one, and another is spawned when all are busy.
-    threads: Vec<Thread>,
+    threads: Vec<IoThread>,
     mailbox: Mailbox<FinishedIo>,
     finished: Receiver<FinishedIo>,
 }
 
-struct Thread {
+struct IoThread {
     worker: Worker<FileIo>,
     in_flight: usize,
 }
 
 struct FinishedIo {
-    /// The index of the thread that performed the I/O.
-    thread: usize,
-    transfer: FileIo,
+    thread_index: usize,
+    file_io: FileIo,
     result: io::Result<usize>,
 }
 
@@ -54,9 +53,9 @@ impl TransferThreads {
     }
 
     pub(super) fn take_completion(&mut self) -> Option<Completion> {
-        let FinishedIo { thread, transfer, result } = self.finished.try_recv().ok()?;
-        self.threads[thread].in_flight -= 1;
-        Some(Completion::FileIoDone(transfer, result))
+        let FinishedIo { thread_index, file_io, result } = self.finished.try_recv().ok()?;
+        self.threads[thread_index].in_flight -= 1;
+        Some(Completion::FileIoDone(file_io, result))
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -64,12 +63,12 @@ impl TransferThreads {
     }
 
     fn add_thread(&mut self) -> io::Result<()> {
-        let (mailbox, thread) = (self.mailbox.clone(), self.threads.len());
-        let worker = Worker::start("log-io", move |mut transfer, _| {
-            let result = read_or_write(&mut transfer);
-            mailbox.post(FinishedIo { thread, transfer, result });
+        let (mailbox, thread_index) = (self.mailbox.clone(), self.threads.len());
+        let worker = Worker::start("log-io", move |mut file_io, _| {
+            let result = read_or_write(&mut file_io);
+            mailbox.post(FinishedIo { thread_index, file_io, result });
         })?;
-        self.threads.push(Thread { worker, in_flight: 0 });
+        self.threads.push(IoThread { worker, in_flight: 0 });
         Ok(())
     }
 }

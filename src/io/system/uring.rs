@@ -43,12 +43,12 @@ impl Features {
 /// The number of low `user_data` bits that hold a tag or an index into `in_flight`. The high bits give the operation's
 /// kind.
 const TAG_BITS: u32 = TAG_MAX.count_ones();
-const READABLE: u64 = Interest::Readable as u64;
-const WRITABLE: u64 = Interest::Writable as u64;
-const RECEIVE: u64 = Interest::Receive as u64;
+const OP_READABLE: u64 = Interest::Readable as u64;
+const OP_WRITABLE: u64 = Interest::Writable as u64;
+const OP_RECEIVE: u64 = Interest::Receive as u64;
 const OP_WITH_BUFFER: u64 = 3;
-const WAKE: u64 = 4;
-const IGNORED: u64 = 5;
+const OP_WAKE: u64 = 4;
+const OP_IGNORED: u64 = 5;
 
 /// The number of deferred completions that Linux 6.13+ processes per call, unless more are awaited.
 const COMPLETIONS_PER_ENTER: usize = 20;
@@ -57,7 +57,7 @@ const EXTRA_ENTERS_MAX: usize = 8;
 
 enum PendingOperation {
     Send(u64, Vec<u8>),
-    Transfer(FileIo),
+    FileIo(FileIo),
 }
 
 pub(crate) struct Uring {
@@ -67,7 +67,6 @@ pub(crate) struct Uring {
     buffers: Option<ReceiveBuffers>,
     /// The buffers of operations in flight, which the kernel may still read or write.
     in_flight: Vec<Option<PendingOperation>>,
-    /// The unused indexes of `in_flight`.
     free_indexes: Vec<usize>,
     /// The number of queued operations that complete during submission and must not end the wait.
     inline_completions: u32,
@@ -94,7 +93,7 @@ impl Uring {
                 Some(queues) => (queues, true),
                 None => (plain.build(entries)?, false),
             };
-        let probe = probe(&queues)?;
+        let probe = probe_opcodes(&queues)?;
         // Multishot receive cannot be probed, but was added in the same kernel release as `SendZc`.
         let multishot = wanted.multishot && probe.is_supported(opcode::SendZc::CODE);
         let buffers = multishot.then(|| ReceiveBuffers::register(&queues).ok()).flatten();
@@ -136,7 +135,7 @@ impl Uring {
 
     pub(super) fn cancel(&mut self, tag: u64, interest: Interest) {
         let entry = opcode::AsyncCancel::new(user_data(interest as u64, tag)).build();
-        self.push(&entry.user_data(user_data(IGNORED, 0)));
+        self.push(&entry.user_data(user_data(OP_IGNORED, 0)));
     }
 
     pub(super) fn close(&mut self, descriptor: OwnedFd) {
@@ -153,7 +152,7 @@ impl Uring {
         self.inline_completions += 1;
     }
 
-    pub(super) fn transfer(&mut self, mut transfer: FileIo) {
+    pub(super) fn submit_file_io(&mut self, mut transfer: FileIo) {
         let (fd, memory) =
             (Fd(transfer.file.as_raw_fd()), transfer.memory[..transfer.length].as_mut_ptr());
         let length = u32::try_from(transfer.length).expect("a batch is far below 4 GiB");
@@ -162,13 +161,13 @@ impl Uring {
         } else {
             opcode::Read::new(fd, memory, length).offset(transfer.offset).build()
         };
-        self.push_with_buffer(entry, PendingOperation::Transfer(transfer));
+        self.push_with_buffer(entry, PendingOperation::FileIo(transfer));
     }
 
     pub(super) fn wake(&mut self, tag: u64, address: &OwnedFd) {
         let entry =
-            opcode::MsgRingData::new(Fd(address.as_raw_fd()), 0, user_data(IGNORED, 0), None);
-        self.push(&entry.build().flags(Flags::SKIP_SUCCESS).user_data(user_data(WAKE, tag)));
+            opcode::MsgRingData::new(Fd(address.as_raw_fd()), 0, user_data(OP_IGNORED, 0), None);
+        self.push(&entry.build().flags(Flags::SKIP_SUCCESS).user_data(user_data(OP_WAKE, tag)));
     }
 
     pub(super) fn recycle(&mut self, buffer: Buffer) {
@@ -242,9 +241,9 @@ impl Uring {
         for entry in entries {
             let tag = entry.user_data() & TAG_MAX;
             match entry.user_data() >> TAG_BITS {
-                READABLE => completions.push(Completion::Readable(tag)),
-                WRITABLE => completions.push(Completion::Writable(tag)),
-                RECEIVE => {
+                OP_READABLE => completions.push(Completion::Readable(tag)),
+                OP_WRITABLE => completions.push(Completion::Writable(tag)),
+                OP_RECEIVE => {
                     on_receive(tag, &entry, buffers.as_ref().expect("it was used"), completions)
                 }
                 OP_WITH_BUFFER => {
@@ -255,13 +254,13 @@ impl Uring {
                             PendingOperation::Send(tag, bytes) => {
                                 Completion::Sent(tag, bytes, result_of(&entry))
                             }
-                            PendingOperation::Transfer(transfer) => {
+                            PendingOperation::FileIo(transfer) => {
                                 Completion::FileIoDone(transfer, result_of(&entry))
                             }
                         },
                     );
                 }
-                WAKE => completions.push(Completion::WakeFailed(tag)),
+                OP_WAKE => completions.push(Completion::WakeFailed(tag)),
                 _ => {}
             }
         }
@@ -278,11 +277,12 @@ impl Drop for Uring {
 
 /// Checks that a ring can be made, probed and entered, with the least locked memory.
 pub(crate) fn probe_io_uring() -> io::Result<()> {
-    probe(&IoUring::new(1)?).map(drop)
+    probe_opcodes(&IoUring::new(1)?).map(drop)
 }
 
-/// Lists the operations of a new ring. Fails before Linux 5.11, and if a seccomp profile refuses one of the ring's calls.
-fn probe(ring: &IoUring) -> io::Result<Probe> {
+/// Returns the opcodes that `ring` supports. Fails before Linux 5.11, and if a seccomp profile refuses one of the
+/// ring's calls.
+fn probe_opcodes(ring: &IoUring) -> io::Result<Probe> {
     if !ring.params().is_feature_ext_arg() {
         return Err(io::Error::from_raw_os_error(libc::ENOSYS));
     }
@@ -300,7 +300,7 @@ fn on_receive(
     let result = result_of(entry);
     if let Some(id) = cqueue::buffer_select(entry.flags()) {
         // SAFETY: this completion has just reported that length for buffer `id`.
-        let buffer = unsafe { buffers.take(id, *result.as_ref().unwrap_or(&0)) };
+        let buffer = unsafe { buffers.take_filled(id, *result.as_ref().unwrap_or(&0)) };
         completions.push(Completion::Received(tag, buffer));
     }
     if !cqueue::more(entry.flags()) {

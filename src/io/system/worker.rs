@@ -42,7 +42,7 @@ impl CancelFlag {
 /// so nothing touches a data directory after its lock is released.
 pub(crate) struct Worker<J> {
     thread: Option<(Sender<J>, JoinHandle<()>)>,
-    stop: CancelFlag,
+    stop_flag: CancelFlag,
 }
 
 impl<J: Send + 'static> Worker<J> {
@@ -53,12 +53,12 @@ impl<J: Send + 'static> Worker<J> {
         mut work: impl FnMut(J, &CancelFlag) + Send + 'static,
     ) -> io::Result<Self> {
         let (sender, jobs) = channel();
-        let stop = CancelFlag::default();
-        let flag = stop.clone();
+        let stop_flag = CancelFlag::default();
+        let flag = stop_flag.clone();
         let run =
             move || jobs.iter().take_while(|_| !flag.is_raised()).for_each(|job| work(job, &flag));
         let thread = threads::spawn(name, run)?;
-        Ok(Self { thread: Some((sender, thread)), stop })
+        Ok(Self { thread: Some((sender, thread)), stop_flag })
     }
 
     pub(crate) fn submit(&self, job: J) {
@@ -69,7 +69,7 @@ impl<J: Send + 'static> Worker<J> {
 
 impl<J> Drop for Worker<J> {
     fn drop(&mut self) {
-        self.stop.raise();
+        self.stop_flag.raise();
         if let Some((jobs, thread)) = self.thread.take() {
             drop(jobs);
             // A panic of the thread was reported when it happened.

@@ -7,7 +7,7 @@
 //! That size stands for `--memory`, and bounds data and working memory together. A [`DataLimit`] stands for `maxmemory`,
 //! and bounds only data.
 
-use sunstar_store::allocation::GROWTH_MAX;
+use sunstar_store::allocation::ESTIMATE_STEP_MAX;
 use sunstar_store::slots::{Evictable, SlotTables};
 
 use super::limits::Limits;
@@ -17,7 +17,7 @@ use crate::planted::{PlantedBug, is_planted};
 const SMALL_REPLY_BYTES_MAX: usize = 1 << 10;
 
 /// A call uploaded in chunks may use this multiple of its size in memory, as a cross-group transaction copies it.
-const COPIES_MAX: u64 = 5;
+const COPY_FACTOR: u64 = 5;
 
 /// The limit on the state's size during one log entry. A command that does not grow the state always runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,60 +64,60 @@ pub struct MemoryNeed {
     pub is_size_known: bool,
 }
 
-/// The current log entry's memory limits, and the requirements of commands that earlier limits stopped.
+/// The current log entry's memory limits, and the memory needed by commands that exceeded earlier limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EntryMemoryLimits {
-    pub(crate) allowance: SizeLimit,
+    pub(crate) size_limit: SizeLimit,
     /// The group's share of `maxmemory`, plus the size of its migrating slots, which no command can change.
     pub(crate) data_limit: Option<DataLimit>,
-    /// The largest memory requirement of a stopped command. Not replicated.
-    pub(crate) max_need: Option<MemoryNeed>,
+    /// The largest memory requirement of a command that was rolled back for lack of memory. Not replicated.
+    pub(crate) largest_memory_need: Option<MemoryNeed>,
     /// The fewest bytes by which a command has exceeded the data limit. Not replicated.
-    pub(crate) data_excess: Option<u64>,
+    pub(crate) data_excess_bytes: Option<u64>,
 }
 
 impl Default for EntryMemoryLimits {
     fn default() -> Self {
         Self {
-            allowance: SizeLimit::UNLIMITED,
+            size_limit: SizeLimit::UNLIMITED,
             data_limit: None,
-            max_need: None,
-            data_excess: None,
+            largest_memory_need: None,
+            data_excess_bytes: None,
         }
     }
 }
 
 impl EntryMemoryLimits {
     /// Records that a command was rolled back for lack of memory. Returns whether the rejection is final.
-    pub(crate) fn record_shortage(&mut self, shortage: Shortage) -> bool {
+    pub(crate) fn record_shortage(&mut self, shortage: NoMemory) -> bool {
         match shortage {
-            Shortage::StateLimit(need) => {
-                self.max_need = self.max_need.max(Some(need));
-                self.allowance.is_hard
+            NoMemory::StateLimit(need) => {
+                self.largest_memory_need = self.largest_memory_need.max(Some(need));
+                self.size_limit.is_hard
             }
-            Shortage::DataLimit { excess_bytes } => {
-                self.data_excess =
-                    Some(self.data_excess.map_or(excess_bytes, |it| it.min(excess_bytes)));
+            NoMemory::DataLimit { excess_bytes } => {
+                self.data_excess_bytes =
+                    Some(self.data_excess_bytes.map_or(excess_bytes, |it| it.min(excess_bytes)));
                 self.data_limit.is_none_or(|it| it.is_hard_limit)
             }
         }
     }
 }
 
-/// The memory limit that a command exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shortage {
+pub(crate) enum NoMemory {
     /// The command exceeds its log entry's limit on the size of the state.
     StateLimit(MemoryNeed),
-    /// The command exceeds the [`DataLimit`] by `excess_bytes` bytes.
-    DataLimit { excess_bytes: u64 },
+    DataLimit {
+        excess_bytes: u64,
+    },
 }
 
 /// The memory available to the tables during one command. The methods take the tables' current size in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     /// The size of the tables when the command began.
-    baseline: u64,
+    baseline_bytes: u64,
     /// The total size of the chunks in which the command was uploaded, or 0.
     staged_bytes: u64,
     /// The size of sessions and metadata.
@@ -126,7 +126,7 @@ pub(crate) struct Budget {
     bytes_max: u64,
     /// Bytes beyond `bytes_max` for commands that add no user data. TTLs, `WATCH` marks, blocked clients, `ONCE`
     /// records and the target of an `LMOVE` take a little memory, and applications need them in order to free more.
-    reserve: u64,
+    reserve_bytes: u64,
     journal_bytes_max: u64,
     /// The limit on [`SlotTables::total_data`] for a command that adds user data.
     data_bytes_max: u64,
@@ -137,31 +137,31 @@ pub(crate) struct Budget {
 impl Budget {
     /// The budget for work that must never be rejected.
     pub(crate) const UNLIMITED: Self = Self {
-        baseline: 0,
+        baseline_bytes: 0,
         staged_bytes: 0,
         overhead_bytes: 0,
         bytes_max: u64::MAX,
-        reserve: 0,
+        reserve_bytes: 0,
         journal_bytes_max: 0,
         data_bytes_max: u64::MAX,
         is_final_attempt: false,
     };
 
-    /// Creates the budget for one command. `baseline`: the size of the tables. `others`: that of sessions and metadata.
+    /// Creates the budget for one command. `baseline_bytes`: the size of the tables. `others`: that of sessions and metadata.
     pub(crate) fn new(
         allowance: SizeLimit,
         limits: &Limits,
-        baseline: u64,
+        baseline_bytes: u64,
         overhead_bytes: u64,
     ) -> Self {
         let bytes_max =
             if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
-        let reserve = bytes_max / 16 + limits.reserve_bytes_min;
+        let reserve_bytes = bytes_max / 16 + limits.reserve_bytes_min;
         Self {
-            baseline,
+            baseline_bytes,
             overhead_bytes,
             bytes_max,
-            reserve,
+            reserve_bytes,
             journal_bytes_max: limits.journal_max,
             ..Self::UNLIMITED
         }
@@ -176,7 +176,7 @@ impl Budget {
 
     /// Checks the data limit at the end of a command that adds user data.
     #[inline]
-    pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
+    pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), NoMemory> {
         self.check_data_with_extra(tables, 0)
     }
 
@@ -186,16 +186,16 @@ impl Budget {
         &self,
         tables: &SlotTables,
         more: u64,
-    ) -> Result<(), Shortage> {
+    ) -> Result<(), NoMemory> {
         match (tables.total_data().bytes + more).saturating_sub(self.data_bytes_max) {
             0 => Ok(()),
-            excess_bytes => Err(Shortage::DataLimit { excess_bytes }),
+            excess_bytes => Err(NoMemory::DataLimit { excess_bytes }),
         }
     }
 
     /// Checks the data limit in the middle of a call, with slack because the call may still remove data.
     #[inline]
-    pub(crate) const fn check_data_mid_call(&self, tables: &SlotTables) -> Result<(), Shortage> {
+    pub(crate) const fn check_data_mid_call(&self, tables: &SlotTables) -> Result<(), NoMemory> {
         let data_max = self.data_bytes_max.saturating_add(self.journal_bytes_max);
         if tables.total_data().bytes <= data_max { Ok(()) } else { self.check_data(tables) }
     }
@@ -206,13 +206,13 @@ impl Budget {
     }
 
     /// Returns a threshold: a native command needs no memory check if the tables plus twice its size stay below it.
-    pub(crate) const fn safe_table_bytes(allowance: SizeLimit, others: u64) -> u64 {
-        allowance.bytes_max.saturating_sub(others + 2 * GROWTH_MAX)
+    pub(crate) const fn unchecked_bytes_max(allowance: SizeLimit, others: u64) -> u64 {
+        allowance.bytes_max.saturating_sub(others + 2 * ESTIMATE_STEP_MAX)
     }
 
     /// Subtracts `bytes`, the size of the command's own uploaded chunks, from the tables' initial size.
     pub(crate) const fn exclude_staged_bytes(&mut self, bytes: u64) {
-        self.baseline = self.baseline.saturating_sub(bytes);
+        self.baseline_bytes = self.baseline_bytes.saturating_sub(bytes);
         self.staged_bytes = bytes;
     }
 
@@ -220,19 +220,24 @@ impl Budget {
     /// even to remove keys or to finish, so otherwise a full node would stay full. The records are bounded: a slot has
     /// one prepare record and one abort fence, and commit decisions are short-lived.
     pub(crate) fn exempt_growth(&mut self, tables: u64) {
-        self.baseline = self.baseline.max(tables);
+        self.baseline_bytes = self.baseline_bytes.max(tables);
     }
 
     /// Checks the memory limit at the end of a command.
-    pub(crate) fn check(&self, tables: u64, brings_data: bool) -> Result<(), Shortage> {
-        self.check_within(tables, if brings_data { 0 } else { self.reserve }, true)
+    pub(crate) fn check(&self, tables: u64, brings_data: bool) -> Result<(), NoMemory> {
+        self.check_within(tables, if brings_data { 0 } else { self.reserve_bytes }, true)
     }
 
     /// Checks the memory limit in the middle of a call, which may still remove data. `held`: the size of the tables
     /// plus the call's journal.
-    pub(crate) fn check_mid_call(&self, held: u64) -> Result<(), Shortage> {
-        let is_bounded = held.saturating_sub(self.baseline) <= COPIES_MAX * self.staged_bytes;
-        self.check_within(held.saturating_sub(self.journal_bytes_max), self.reserve, is_bounded)
+    pub(crate) fn check_mid_call(&self, held: u64) -> Result<(), NoMemory> {
+        let is_bounded =
+            held.saturating_sub(self.baseline_bytes) <= COPY_FACTOR * self.staged_bytes;
+        self.check_within(
+            held.saturating_sub(self.journal_bytes_max),
+            self.reserve_bytes,
+            is_bounded,
+        )
     }
 
     /// Returns the bytes that a call may use beyond `held` before [`Self::check_mid_call`] fails.
@@ -241,30 +246,30 @@ impl Budget {
     }
 
     /// Returns the shortage for a call that has used up its budget and does not know how much more it needs.
-    pub(crate) fn exhausted(&self) -> Shortage {
+    pub(crate) fn exhausted(&self) -> NoMemory {
         let bytes = self.table_bytes_max().saturating_add(self.overhead_bytes + 1);
-        Shortage::StateLimit(MemoryNeed { bytes, is_size_known: false })
+        NoMemory::StateLimit(MemoryNeed { bytes, is_size_known: false })
     }
 
     fn table_bytes_max(&self) -> u64 {
         self.bytes_max
-            .saturating_add(self.reserve)
+            .saturating_add(self.reserve_bytes)
             .saturating_sub(self.overhead_bytes)
-            .max(self.baseline)
+            .max(self.baseline_bytes)
     }
 
     /// Checks that the session has memory to cache a call's reply. Reads among pipelined writes are cached too, so
     /// replies are rejected only once the sessions already exceed `journal_max`.
-    pub(crate) fn check_reply_fits(&self, tables: u64, reply: usize) -> Result<(), Shortage> {
+    pub(crate) fn check_reply_fits(&self, tables: u64, reply: usize) -> Result<(), NoMemory> {
         if reply <= SMALL_REPLY_BYTES_MAX || self.overhead_bytes <= self.journal_bytes_max {
             return Ok(());
         }
-        self.check_within(tables + reply as u64, self.reserve, true)
+        self.check_within(tables + reply as u64, self.reserve_bytes, true)
     }
 
-    fn check_within(&self, tables: u64, extra: u64, is_size_known: bool) -> Result<(), Shortage> {
+    fn check_within(&self, tables: u64, extra: u64, is_size_known: bool) -> Result<(), NoMemory> {
         let bytes = tables + self.overhead_bytes;
-        let fits = tables <= self.baseline || bytes <= self.bytes_max.saturating_add(extra);
-        if fits { Ok(()) } else { Err(Shortage::StateLimit(MemoryNeed { bytes, is_size_known })) }
+        let fits = tables <= self.baseline_bytes || bytes <= self.bytes_max.saturating_add(extra);
+        if fits { Ok(()) } else { Err(NoMemory::StateLimit(MemoryNeed { bytes, is_size_known })) }
     }
 }

@@ -162,10 +162,10 @@ pub enum Status {
     ValueTooLarge = 6,
     /// The client has already acknowledged this sequence number, so its result was discarded. Nothing was executed.
     Forgotten = 7,
-    /// The command was not executed. Either its sequence is `SESSION_WINDOW_MAX` or more above the lowest awaited: that
-    /// is not cached, so the sequence may be retried once the window has moved. Or the reply space of the session or
-    /// frame is full, or the command exceeds a memory limit that is not final: then all following commands get this
-    /// status too, and it is cached.
+    /// The command was not executed. Either its sequence number is `SESSION_WINDOW_MAX` or more above the lowest
+    /// unacknowledged one; this result is not cached, so the client may retry once the window has moved. Or the
+    /// session's or frame's reply space is full, or a soft memory limit was exceeded; this result is cached, and all
+    /// following commands get it too.
     WindowExceeded = 8,
     /// The command's kind is unknown. It is not executed, and the result is not cached.
     UnknownCommand = 9,
@@ -227,7 +227,6 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Creates the answer for a command that was rejected without being executed.
     pub(crate) const fn refused(status: Status, logged_at: Position) -> Self {
         Self { status, number: 0, logged_at, duplicate: false, reply: None }
     }

@@ -3,14 +3,13 @@
 /// The hits and misses among the keys that commands wanted to read. A key that is only written does not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LookupCounts {
-    /// Keys that existed.
+    /// The number of lookups that found their key.
     pub hits: u32,
-    /// Keys that did not exist.
+    /// The number of lookups that did not find their key.
     pub misses: u32,
 }
 
 impl LookupCounts {
-    /// Returns the counts with one more hit or miss.
     pub(crate) const fn with_lookup(self, found: bool) -> Self {
         let Self { hits, misses } = self;
         Self {

@@ -33,7 +33,6 @@ impl<'a> Args<'a> {
             .filter(|key| !key.is_empty() || !command.has(Flags::NO_MANDATORY_KEYS))
     }
 
-    /// Returns the keys that the command reads and the keys that it may write.
     pub(crate) fn read_and_written_keys(self) -> (Vec<&'a [u8]>, Vec<&'a [u8]>) {
         let (mut sources, mut targets) = (Vec::new(), Vec::new());
         for keys in self.command.keys {
@@ -90,41 +89,37 @@ pub(crate) fn is_arg(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
-pub(crate) fn integer(text: &[u8]) -> Result<i64, Failure> {
-    number::integer(text).ok_or(NOT_AN_INTEGER)
+pub(crate) fn parse_int(text: &[u8]) -> Result<i64, Failure> {
+    number::to_i64(text).ok_or(NOT_AN_INTEGER)
 }
 
 /// Parses an integer into its magnitude and whether it is negative.
 pub(crate) fn parse_signed(text: &[u8]) -> Result<(usize, bool), Failure> {
-    match integer(text)? {
+    match parse_int(text)? {
         i64::MIN => Err(static_error(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
         )),
-        number => Ok((magnitude(number), number < 0)),
+        number => Ok((abs_usize(number), number < 0)),
     }
 }
 
-pub(crate) fn magnitude(number: i64) -> usize {
+pub(crate) fn abs_usize(number: i64) -> usize {
     usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
 }
 
 pub(crate) fn at_least(least: i64, text: &[u8], error: &'static str) -> Result<usize, Failure> {
-    number::integer(text)
-        .filter(|&number| number >= least)
-        .map(magnitude)
-        .ok_or(static_error(error))
+    number::to_i64(text).filter(|&number| number >= least).map(abs_usize).ok_or(static_error(error))
 }
 
 /// Splits the arguments after `EXEC` into the watched keys, each with its version token, and the queued calls.
 pub(crate) fn split_exec_args(words: CallArgs<'_>) -> Option<(&[[&[u8]; 2]], CallArgs<'_>)> {
     let (count, rest) = words.split_first()?;
-    let count = usize::try_from(number::unsigned(count)?).ok()?;
+    let count = usize::try_from(number::parse_u64(count)?).ok()?;
     let (watched, queued) = rest.split_at_checked(count.checked_mul(2)?)?;
     Some((watched.as_chunks().0, queued))
 }
 
-/// Returns the optional count of a pop.
-pub(crate) fn pop_count(words: &[&[u8]]) -> Result<Option<usize>, Failure> {
+pub(crate) fn parse_pop_count(words: &[&[u8]]) -> Result<Option<usize>, Failure> {
     match words {
         [] => Ok(None),
         [count] => at_least(0, count, "ERR value is out of range, must be positive").map(Some),
@@ -153,8 +148,8 @@ pub(crate) fn is_no_values_option(
 
 /// Converts inclusive start and stop indexes to a range of ranks. Negative indexes count from the end.
 pub(crate) fn indexes_to_ranks((start, stop): (i64, i64), len: usize) -> Range<usize> {
-    let start = if start < 0 { len.saturating_sub(magnitude(start)) } else { magnitude(start) };
+    let start = if start < 0 { len.saturating_sub(abs_usize(start)) } else { abs_usize(start) };
     let end =
-        if stop < 0 { (len + 1).saturating_sub(magnitude(stop)) } else { magnitude(stop) + 1 };
+        if stop < 0 { (len + 1).saturating_sub(abs_usize(stop)) } else { abs_usize(stop) + 1 };
     if start < end.min(len) { start..end.min(len) } else { 0..0 }
 }

@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::ReadKeys;
-use sunstar_txn::envelope::{CallArgs, Envelope, without_once};
+use sunstar_txn::envelope::{CallArgs, Envelope, strip_once_envelope};
 
 use super::arguments::Args;
 use super::failure::{Outcome, unknown_command};
@@ -59,8 +59,8 @@ impl<'a> Call<'a> {
     /// Returns whether a command may wait for an element, alone or inside `ONCE`.
     pub(crate) fn blocks(self, space: &Keyspace<'_>) -> bool {
         let command = match self.id() {
-            Some(Id::CALL_ONCE) if let [name, ..] = without_once(self.args) => {
-                Command::by_call(name)
+            Some(Id::CALL_ONCE) if let [name, ..] = strip_once_envelope(self.args) => {
+                Command::by_name(name)
             }
             _ => self.command,
         };
@@ -107,7 +107,6 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Looks a call up and executes it.
     pub(crate) fn call(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         Call::resolve(self, args).run(self, reply)
     }

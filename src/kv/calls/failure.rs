@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use sunstar_base::signal;
 
 use super::wait::Wait;
-use crate::api::allowance::Shortage;
+use crate::api::allowance::NoMemory;
 
 /// Whether a command has succeeded. Its reply is written separately.
 pub(crate) type Outcome = Result<(), Failure>;
@@ -18,7 +18,7 @@ pub(crate) enum Failure {
     /// An error for a limit of Sunstar's own, which Redis does not have.
     Limit(Cow<'static, str>),
     /// The call needs more memory than its log entry's limit allows.
-    NoMemory(Shortage),
+    NoMemory(NoMemory),
     /// A value would be too long.
     TooLarge,
     /// A key is in a slot that the group does not serve.
@@ -40,17 +40,14 @@ pub(crate) const MALFORMED: Failure = static_error(signal::MALFORMED_CALL);
 pub(crate) const TOO_LARGE_TEXT: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
-/// Creates a Redis error with a static message.
 pub(crate) const fn static_error(text: &'static str) -> Failure {
     Failure::Error(Cow::Borrowed(text))
 }
 
-/// Creates a Redis error with a formatted message.
 pub(crate) const fn formatted(text: String) -> Failure {
     Failure::Error(Cow::Owned(text))
 }
 
-/// Creates an error for a Sunstar-specific limit, with a static message.
 pub(crate) const fn static_limit(text: &'static str) -> Failure {
     Failure::Limit(Cow::Borrowed(text))
 }
@@ -60,8 +57,8 @@ pub(crate) const fn over_limit(text: String) -> Failure {
     Failure::Limit(Cow::Owned(text))
 }
 
-impl From<Shortage> for Failure {
-    fn from(shortage: Shortage) -> Self {
+impl From<NoMemory> for Failure {
+    fn from(shortage: NoMemory) -> Self {
         Self::NoMemory(shortage)
     }
 }
@@ -81,7 +78,6 @@ impl Failure {
         }
     }
 
-    /// Returns the text of the error reply.
     pub(crate) fn message(&self) -> &str {
         match self {
             Self::Error(text) | Self::Limit(text) => text,
@@ -99,7 +95,6 @@ pub(crate) fn wrong_arity(name: &[u8]) -> Failure {
     formatted(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
-/// Returns the error for an expiry that is out of range.
 pub(crate) fn invalid_expiry(name: &[u8]) -> Failure {
     let name = String::from_utf8_lossy(name).to_lowercase();
     formatted(format!("ERR invalid expire time in '{name}' command"))

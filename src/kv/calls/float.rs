@@ -17,7 +17,7 @@ pub(crate) fn parse_strict(text: &[u8]) -> Option<f64> {
     (!underflows && !overflows).then_some(number)
 }
 
-/// Parses the end of a range, which Redis checks less: it may be empty, out of range, or begin with spaces.
+/// Parses a range bound leniently, as Redis does: it may be empty, overflow, or begin with spaces.
 pub(crate) fn parse_lenient(text: &[u8]) -> Option<f64> {
     work::charge_parsing(text);
     let text = text.split(|&byte| byte == 0).next().unwrap_or_default();

@@ -15,15 +15,15 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::effects::EventType;
 use sunstar_store::encoding::content_hash;
-use sunstar_store::slots::{BATCH, Intent, KeyCursor, SlotTables, WatchMark, prefetch_keys};
-use sunstar_store::string::{LongString, Text};
+use sunstar_store::slots::{Access, BATCH, KeyCursor, SlotTables, WatchMark, prefetch_keys};
+use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::ReadKeys;
 
 use super::arguments::Args;
 use super::created::ReadyKeys;
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, over_limit};
-use super::remote::Remote;
+use super::remote::RemoteCalls;
 use super::reply::Reply;
 use super::usage::{KeyUsage, LockRole};
 use super::wait::Attempt;
@@ -49,23 +49,22 @@ pub(crate) struct Keyspace<'a> {
     /// The call's slot, whose clock is used. In a multi-slot call, the slot of the current command's first key.
     pub(crate) slot: Slot,
     pub(crate) scope: Scope,
-    pub(crate) origin: Origin,
+    pub(crate) log_origin: LogOrigin,
     pub(crate) limits: &'a Limits,
     pub(crate) budget: Budget,
     /// The call's memory use outside the tables, the journal and `remote`, in bytes (see `memory`).
     pub(crate) working_bytes: usize,
     /// Whether a command of the call stores client data, which bars the call from the memory reserve.
     pub(crate) adds_data: bool,
-    /// Whether a script runs the current command.
-    pub(crate) is_scripted: bool,
-    /// Whether the call's keys count as used, for eviction (`uses`).
+    pub(crate) is_in_script: bool,
+    /// Whether the call updates its keys' access statistics, on which eviction is based.
     pub(crate) touches_keys: bool,
-    /// The keys that the call's scripts have read, if its client wants to know.
+    /// The keys that the call's scripts have read, if the client requested that list.
     pub(crate) read_keys: Option<ReadKeys>,
     /// The source code of the scripts that the call refers to, by SHA-1.
     pub(crate) script_sources: BTreeMap<sources::Name, Rc<[u8]>>,
     /// Whether a blocking command may wait.
-    pub(crate) attempt: Attempt,
+    pub(crate) blocking: Attempt,
     /// The stream IDs after which a blocked `XREAD` reads when it runs again; otherwise empty.
     pub(crate) stream_positions: Vec<StreamId>,
     /// The milliseconds until a blocked command can be served, if the passage of time alone will unblock it.
@@ -84,19 +83,17 @@ pub(crate) struct Keyspace<'a> {
     /// Whether a remote or locked key rolls the call back, so the client can rerun it as a cross-group transaction.
     pub(crate) may_cross_groups: bool,
     /// The call's requests to other slots, and their replies. Set only in a cross-group transaction's primary slot.
-    pub(crate) remote: Option<Box<Remote>>,
+    pub(crate) remote: Option<Box<RemoteCalls>>,
     /// During a trial run at a gateway: the state that the dispatcher needs to fetch keys (`commands/rehearsal`).
     pub(crate) trial_run_state: Option<Box<dyn Any>>,
     /// The slot range to which keyspace-wide commands are restricted during a transaction step.
-    pub(crate) range: Option<RangeInclusive<Slot>>,
+    pub(crate) slot_range: Option<RangeInclusive<Slot>>,
     /// The length of the header that a transaction step writes before the call's reply.
     pub(crate) reply_header_len: usize,
     pub(crate) key_usage: KeyUsage,
     /// Whether a popped element could not be pushed back because its key is locked.
     pub(crate) has_lock_conflict: bool,
-    /// Whether the call has accessed a key outside its own slot.
     pub(crate) has_used_other_slots: Cell<bool>,
-    /// The count of random numbers drawn by this call.
     random_draw_count: Cell<u64>,
     /// Whether random seeds include the slot, as fixed at a transaction's prepare so that an upgrade cannot change it.
     pub(crate) pinned_seeds_per_slot: Option<bool>,
@@ -115,14 +112,12 @@ enum StateAccess<'a> {
 
 /// A command's group and its position in that group's log.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Origin {
-    /// The group whose log has the command.
+pub(crate) struct LogOrigin {
     pub(crate) group: GroupId,
     /// The command's position in the group's log. For a read, the last applied entry.
     pub(crate) log_position: Position,
 }
 
-/// A key together with the number of its database.
 #[derive(Clone, Copy)]
 pub(crate) struct DatabaseKey<'a> {
     pub(crate) database: u8,
@@ -131,36 +126,34 @@ pub(crate) struct DatabaseKey<'a> {
 
 /// A call's log position, limits and memory budget.
 #[derive(Clone, Copy)]
-pub(crate) struct Bounds<'a> {
-    pub(crate) origin: Origin,
+pub(crate) struct CallContext<'a> {
+    pub(crate) log_origin: LogOrigin,
     pub(crate) limits: &'a Limits,
-    pub(crate) room: Budget,
+    pub(crate) budget: Budget,
 }
 
 impl<'a> Keyspace<'a> {
-    /// Returns a keyspace for a read.
     pub(crate) const fn for_read(
         state: &'a State,
         dispatcher: Handler,
         slot: Slot,
-        origin: Origin,
+        log_origin: LogOrigin,
         limits: &'a Limits,
     ) -> Self {
-        let bounds = Bounds { origin, limits, room: state.read_budget };
+        let bounds = CallContext { log_origin, limits, budget: state.read_budget };
         Self::with_access(StateAccess::Read(state), dispatcher, slot, bounds)
     }
 
-    /// Returns the bounds of the current call, for running part of it on copied keys.
-    pub(crate) const fn bounds(&self) -> Bounds<'a> {
-        Bounds { origin: self.origin, limits: self.limits, room: self.budget }
+    /// Returns the call's log position, limits and memory budget, for running part of the call on copied keys.
+    pub(crate) const fn call_context(&self) -> CallContext<'a> {
+        CallContext { log_origin: self.log_origin, limits: self.limits, budget: self.budget }
     }
 
-    /// Returns a keyspace for a call that may write.
     pub(crate) const fn for_write(
         state: &'a mut State,
         dispatcher: Handler,
         slot: Slot,
-        bounds: Bounds<'a>,
+        bounds: CallContext<'a>,
     ) -> Self {
         Self::with_access(StateAccess::Write(state), dispatcher, slot, bounds)
     }
@@ -169,7 +162,7 @@ impl<'a> Keyspace<'a> {
         state_access: StateAccess<'a>,
         dispatcher: Handler,
         slot: Slot,
-        Bounds { origin, limits, room }: Bounds<'a>,
+        CallContext { log_origin, limits, budget }: CallContext<'a>,
     ) -> Self {
         Self {
             state_access,
@@ -177,16 +170,16 @@ impl<'a> Keyspace<'a> {
             base_dispatcher: dispatcher,
             slot,
             scope: Scope::of(0),
-            origin,
+            log_origin,
             limits,
-            budget: room,
+            budget,
             working_bytes: 0,
             adds_data: false,
-            is_scripted: false,
+            is_in_script: false,
             touches_keys: true,
             read_keys: None,
             script_sources: BTreeMap::new(),
-            attempt: Attempt::NoWait,
+            blocking: Attempt::NoWait,
             stream_positions: Vec::new(),
             unblocks_in_ms: None,
             ready_keys: ReadyKeys::new(),
@@ -197,7 +190,7 @@ impl<'a> Keyspace<'a> {
             may_cross_groups: false,
             remote: None,
             trial_run_state: None,
-            range: None,
+            slot_range: None,
             reply_header_len: 0,
             key_usage: KeyUsage::new(LockRole::Command),
             has_lock_conflict: false,
@@ -207,7 +200,6 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Runs `work` in another slot and scope.
     #[inline]
     pub(crate) fn in_scope<T>(
         &mut self,
@@ -222,12 +214,10 @@ impl<'a> Keyspace<'a> {
         result
     }
 
-    /// Runs `work` in another database.
     pub(crate) fn in_database<T>(&mut self, database: u8, work: impl FnOnce(&mut Self) -> T) -> T {
         self.in_scope(self.slot, Scope { database, ..self.scope }, work)
     }
 
-    /// Returns whether the current log entry's cluster version supports `command`.
     #[inline]
     pub(crate) fn supports(&self, command: &Command) -> bool {
         self.rules().knows_commands_of(command.version)
@@ -263,7 +253,7 @@ impl<'a> Keyspace<'a> {
             self.state().multi_slot_calls.update(|calls| calls + 1);
         }
         match self.tables() {
-            _ if self.range.as_ref().is_some_and(|range| !range.contains(&slot)) => {
+            _ if self.slot_range.as_ref().is_some_and(|range| !range.contains(&slot)) => {
                 Err(Failure::SlotNotServed)
             }
             // A pipeline's lock guarantees ordering only on the slots that its commands declare.
@@ -299,8 +289,8 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Exempts the internal record that was just stored from the memory limit.
-    pub(crate) fn exempt_record(&mut self) {
-        let tables = self.tables().bytes();
+    pub(crate) fn exempt_record_from_limit(&mut self) {
+        let tables = self.tables().memory();
         self.budget.exempt_growth(tables);
     }
 
@@ -315,7 +305,7 @@ impl<'a> Keyspace<'a> {
     /// Starts the meter: work from now on counts towards the limits of this call.
     #[inline]
     pub(crate) fn start_work_meter(&self) {
-        work::begin(self.work_max(), work::policy_for(self.rules()));
+        work::start_meter(self.work_max(), work::policy_for(self.rules()));
     }
 
     /// The rules of the cluster version under which the call runs.
@@ -352,7 +342,7 @@ impl<'a> Keyspace<'a> {
         let mut located = [Location::default(); BATCH];
         let count =
             located.iter_mut().zip(keys).map(|(at, key)| *at = Location::of_key(key)).count();
-        let intent = if self.is_in_log_entry() { Intent::Write } else { Intent::Read };
+        let intent = if self.is_in_log_entry() { Access::Write } else { Access::Read };
         prefetch_keys(self.tables(), &located[..count], intent);
     }
 
@@ -375,7 +365,7 @@ impl<'a> Keyspace<'a> {
         } else {
             &self.random_draw_count
         };
-        let Position { index, position } = self.origin.log_position;
+        let Position { index, position } = self.log_origin.log_position;
         let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
         let mut seed = self.tables().now_ms(self.slot);
         if self.seeds_rng_per_slot() {
@@ -392,7 +382,6 @@ impl<'a> Keyspace<'a> {
             .unwrap_or_else(|| self.rules().separates_draws() || !self.is_in_log_entry())
     }
 
-    /// Seeks to position `ordinal` in the call's sequence of random numbers.
     pub(crate) fn set_rng_position(&self, ordinal: u64) {
         self.random_draw_count.set(ordinal);
     }
@@ -421,16 +410,16 @@ impl<'a> Keyspace<'a> {
     /// Returns a key's entry, unless the key does not exist or has expired.
     pub(crate) fn entry(&self, key: &[u8]) -> Option<&Entry> {
         let (slot, name) = self.slot_and_name(key);
-        self.tables().live(slot, name)
+        self.tables().live_entry(slot, name)
     }
 
     /// Returns an internal record of the call's slot.
     pub(crate) fn record(&self, key: &[u8]) -> Option<&Entry> {
-        self.tables().live(self.slot, Name::of_record(key))
+        self.tables().live_entry(self.slot, Name::of_record(key))
     }
 
     /// Returns a key's string. Fails if the key holds another type.
-    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
+    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<StrRef<'_>>, Failure> {
         entry_as_string(self.entry(key))
     }
 
@@ -446,8 +435,8 @@ impl<'a> Keyspace<'a> {
         entry
     }
 
-    /// Returns a key's string, counted as [`Self::look_up`] does.
-    pub(crate) fn look_up_value(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
+    /// Returns a key's string, and counts a keyspace hit or miss like [`Self::look_up`].
+    pub(crate) fn look_up_value(&self, key: &[u8]) -> Result<Option<StrRef<'_>>, Failure> {
         entry_as_string(self.look_up(key))
     }
 
@@ -456,7 +445,7 @@ impl<'a> Keyspace<'a> {
         self.entry_as_collection(key, self.entry(key), kind, None)
     }
 
-    /// Returns a key's collection, counted as [`Self::look_up`] does.
+    /// Returns a key's collection, and counts a keyspace hit or miss like [`Self::look_up`].
     pub(crate) fn look_up_collection(
         &self,
         key: &[u8],
@@ -508,7 +497,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Modifies a key's collection, creating the key if needed and removing it if the collection ends up empty.
-    pub(crate) fn edit<T>(
+    pub(crate) fn modify<T>(
         &mut self,
         key: &[u8],
         kind: Kind,
@@ -548,17 +537,16 @@ impl<'a> Keyspace<'a> {
 
     /// Schedules the clients blocked on `key` to be served after the call.
     pub(crate) fn signal_key_ready(&mut self, key: &[u8], kind: Kind) {
-        if self.tables().slot_sums(self.slot_of(key)).0.markers > 0 {
+        if self.tables().slot_totals(self.slot_of(key)).0.marker_count > 0 {
             self.ready_keys.push(kind, self.scope.database, key);
         }
     }
 
     /// Returns the length of a key's string, or 0 if the key does not exist.
     pub(crate) fn string_len(&self, key: &[u8]) -> Result<usize, Failure> {
-        Ok(self.value(key)?.map_or(0, Text::len))
+        Ok(self.value(key)?.map_or(0, StrRef::len))
     }
 
-    /// Returns whether `key` exists.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.entry(key).is_some()
     }
@@ -576,7 +564,6 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Sets a key to a value, and leaves its expiry as it is.
     pub(crate) fn put_keeping_ttl(&mut self, key: &[u8], value: &[u8]) {
         match self.staged_value.take() {
             Some(string) => self.put_long_string(key, string, self.expiry(key)),
@@ -607,7 +594,6 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Appends bytes to a key's string.
     pub(crate) fn append(&mut self, key: &[u8], tail: &[u8]) {
         self.key_cursor(key).append(tail);
     }
@@ -622,7 +608,7 @@ impl<'a> Keyspace<'a> {
         self.key_cursor(key).write_at(at, bytes);
     }
 
-    /// Like [`Self::write_at`], but a string that has these bytes there already does not count as changed.
+    /// Like [`Self::write_at`], but does not mark the key as changed if the bytes are already equal.
     pub(crate) fn write_if_changed(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
         let held = self.entry(key).and_then(Entry::text);
         if !held.is_some_and(|held| held.matches_at(at, bytes)) || !self.has_watch_marks() {
@@ -638,7 +624,8 @@ impl<'a> Keyspace<'a> {
 
     /// Marks a watched key that does not exist, so that `EXEC` detects if it is created and deleted again.
     pub(crate) fn mark_watched(&mut self, key: &[u8]) {
-        let ((slot, name), position) = (self.slot_and_name(key), self.origin.log_position.position);
+        let ((slot, name), position) =
+            (self.slot_and_name(key), self.log_origin.log_position.position);
         self.key_cursor(key);
         self.tables_mut().add_watcher(slot, name, position);
     }
@@ -682,12 +669,10 @@ impl<'a> Keyspace<'a> {
         self.rules().undoes_calls()
     }
 
-    /// Returns the size limit of the call's reply, in bytes.
     pub(crate) const fn reply_bytes_max(&self) -> usize {
         if self.owner_id.is_some() { self.limits.long_reply_max } else { self.limits.reply_max }
     }
 
-    /// Returns the call's instruction limit.
     pub(crate) fn work_max(&self) -> u64 {
         match self.state_access {
             _ if !self.rules().meters_calls() => u64::MAX,
@@ -711,7 +696,6 @@ impl<'a> Keyspace<'a> {
         &mut self.state_mut().tables
     }
 
-    /// Returns the state that the call runs on.
     pub(crate) fn state(&self) -> &State {
         match &self.state_access {
             StateAccess::Read(state) => state,
@@ -731,6 +715,6 @@ impl<'a> Keyspace<'a> {
     }
 }
 
-fn entry_as_string(entry: Option<&Entry>) -> Result<Option<Text<'_>>, Failure> {
+fn entry_as_string(entry: Option<&Entry>) -> Result<Option<StrRef<'_>>, Failure> {
     entry.map(|entry| entry.text().ok_or(WRONG_TYPE)).transpose()
 }

@@ -1,8 +1,8 @@
-//! The guesses that a script across groups got in cluster version 4, in place of replies that other slots had yet to give.
-//! Logs of that version replay by this code for ever. Later gateways rehearse such scripts, and the Rust client sends none.
+//! Predicts other slots' pending replies for cross-group scripts in cluster version 4. Kept permanently to replay logs
+//! of that version. Later gateways run these scripts themselves, and the Rust client sends none.
 //!
-//! No guess is ever committed, so any would be correct. But with null for a guess, a script that adds it to a number or pops
-//! until it finds nothing would reveal only one request in each round. So earlier replies about the same key serve as *hints*.
+//! A prediction is never committed, so any value is safe. But given null, a script that does arithmetic on the reply or
+//! pops until empty would reveal only one request per round. So earlier replies for the same key serve as *hints*.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +68,7 @@ impl ScriptRequest<'_> {
             }
             _ => {}
         }
-        if Command::by_call(self.args[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
+        if Command::by_name(self.args[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
             hints.replace(self.signature(b"EXISTS", 2), b":1\r\n");
         }
         // A request with no argument but its key needs no exact-match prediction: the one per command and key covers it.

@@ -50,7 +50,6 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Fails if this key is locked.
     pub(crate) fn check_key_lock(&self, key: &[u8], mode: LockMode) -> Outcome {
         if !self.checks_locks() {
             return Ok(());
@@ -76,8 +75,8 @@ impl Keyspace<'_> {
         self.check_lock(lock_for(tables, at, name, mode))
     }
 
-    /// Records that a reply contains a TTL that stays accurate for `millis` more. A transaction that locks its keys
-    /// after that reruns with a later time. Otherwise it would measure a TTL from before the TTL was set.
+    /// Records that a TTL in a reply stays accurate for `millis` more. A transaction that locks its keys later than
+    /// that reruns with a newer timestamp, which otherwise could predate the moment when the TTL was set.
     pub(crate) fn record_ttl_validity(&self, millis: i64) {
         if self.key_usage.role == LockRole::Transaction && self.rules().dates_remaining_lifetimes()
         {

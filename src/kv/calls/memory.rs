@@ -41,7 +41,7 @@ impl Keyspace<'_> {
     /// The bytes that the group's tables and the call use together.
     #[inline]
     pub(crate) fn used_bytes(&self) -> u64 {
-        self.tables().bytes() + self.tables().journal_bytes() + self.working_memory() as u64
+        self.tables().memory() + self.tables().journal_bytes() + self.working_memory() as u64
     }
 
     /// Runs `work` while the call has `bytes` more of working memory.
@@ -86,7 +86,7 @@ impl Keyspace<'_> {
         // The transaction's prepare records in the group's other slots are padded to the size that their writes will
         // add. Only a nearly full group has to search for those records.
         let (tables, room) = (self.tables(), &self.budget);
-        let records = tables.bytes().saturating_sub(after);
+        let records = tables.memory().saturating_sub(after);
         if !self.adds_data || after <= before || room.check_data_with_extra(tables, records).is_ok()
         {
             return Ok(());
@@ -102,7 +102,7 @@ impl Keyspace<'_> {
     pub(crate) fn affordable_reply_bytes(&self) -> usize {
         // Use a quarter of the free memory: delivered stream entries may take three times their size in the pending list.
         self.budget
-            .final_attempt_headroom(self.tables().bytes())
+            .final_attempt_headroom(self.tables().memory())
             .map_or(usize::MAX, |left| size(left / 4))
     }
 
@@ -117,8 +117,8 @@ impl Keyspace<'_> {
         if !self.rules().meters_calls() {
             return Ok(());
         }
-        work::check(0)?;
-        self.check_memory(size(result.cost().new(self.rules())))
+        work::check_limits(0)?;
+        self.check_memory(size(result.memory_cost().new(self.rules())))
     }
 
     /// Creates an empty reply in `buffer`, for a script or another command to read. It may use only half of the
@@ -147,7 +147,7 @@ impl Keyspace<'_> {
     fn client_reply_limit(&self) -> ReplyLimit {
         let (may_be_long, room) = (self.owner_id.is_some(), self.free_bytes());
         if self.is_in_log_entry() {
-            return self.reply_limit(may_be_long, room.max(size(self.tables().bytes())));
+            return self.reply_limit(may_be_long, room.max(size(self.tables().memory())));
         }
         // The reply gets this group's share of the read memory. Unpacking streams may also use the shares of empty groups.
         let share = size(self.state().read_reply_bytes_max);
@@ -182,7 +182,6 @@ impl Keyspace<'_> {
     }
 }
 
-/// Converts a byte count to `usize`, saturating.
 #[inline]
 pub(crate) fn size(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)

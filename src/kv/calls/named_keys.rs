@@ -6,7 +6,7 @@ use sunstar_base::{Slot, sources};
 use sunstar_commands::{Command, Id};
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::{Location, Name};
-use sunstar_txn::envelope::{CallArgs, Envelope, without_once};
+use sunstar_txn::envelope::{CallArgs, Envelope, strip_once_envelope};
 
 use super::arguments::{Args, split_exec_args};
 use super::words::Arguments;
@@ -47,13 +47,12 @@ pub(crate) fn collect_command_locks(mut all: CallArgs<'_>, locks: &mut Vec<KeyLo
             Args { command, all }.keys().map(|key| KeyLock::of_key(Location::of_key(key), mode)),
         );
         match command.id {
-            Id::CALL_ONCE => all = without_once(all),
+            Id::CALL_ONCE => all = strip_once_envelope(all),
             id => return id.is_keyed() && !matches!(id, Id::SORT | Id::SORT_RO),
         }
     }
 }
 
-/// Calls `visit` for each key of the commands in a call.
 pub(crate) fn visit_keys(args: &[&[u8]], visit: &mut impl FnMut(&[u8])) {
     visit_nested(args, NESTING_MAX, visit);
 }
@@ -82,7 +81,7 @@ fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) 
     }
 }
 
-/// Returns the first key of a slot that a call names.
+/// Returns the first of a call's declared keys that belongs to the given slot.
 pub fn first_key(call: &[u8], slot: Slot) -> Option<Vec<u8>> {
     let (call, mut first) = (sources::split(call).map_or(call, |(_, rest)| rest), None);
     visit_keys(&arguments_of(call)?, &mut |key| {

@@ -6,14 +6,14 @@ use super::work;
 
 /// Parses an integer of 64 bits, without a plus sign or leading zeros.
 #[inline]
-pub(crate) fn integer(text: &[u8]) -> Option<i64> {
+pub(crate) fn to_i64(text: &[u8]) -> Option<i64> {
     work::charge_parsing(text);
     decimal::read(text)
 }
 
-/// Parses an integer like [`integer`], and refuses negative ones.
-pub(crate) fn unsigned(text: &[u8]) -> Option<u64> {
-    integer(text).and_then(|number| u64::try_from(number).ok())
+/// Parses an integer like [`to_i64`], and refuses negative ones.
+pub(crate) fn parse_u64(text: &[u8]) -> Option<u64> {
+    to_i64(text).and_then(|number| u64::try_from(number).ok())
 }
 
 /// Returns whether a text is what Redis reads as an infinite number.
@@ -25,8 +25,7 @@ pub(crate) fn is_infinite(text: &[u8]) -> bool {
 /// The number of fractional digits in a `Decimal`.
 const FRACTION_DIGITS: i64 = 17;
 
-/// The number 1 in fixed-point representation.
-const ONE: i128 = 10_i128.pow(17);
+const FIXED_POINT_ONE: i128 = 10_i128.pow(17);
 
 /// The exclusive limit on a decimal's magnitude, in fixed-point representation.
 const MAGNITUDE_LIMIT: i128 = 10_i128.pow(38);
@@ -79,7 +78,7 @@ impl Decimal {
     /// Returns the decimal as text, without an exponent and without trailing zeros.
     pub(crate) fn text(self) -> String {
         let sign = if self.0 < 0 { "-" } else { "" };
-        let (whole, fraction) = (self.0.abs() / ONE, self.0.abs() % ONE);
+        let (whole, fraction) = (self.0.abs() / FIXED_POINT_ONE, self.0.abs() % FIXED_POINT_ONE);
         let fraction = format!("{fraction:017}");
         let fraction = fraction.trim_end_matches('0');
         let point = if fraction.is_empty() { "" } else { "." };
@@ -87,7 +86,7 @@ impl Decimal {
     }
 }
 
-/// `digits`, without leading zeros, times ten to the power of `shift`, rounded.
+/// Returns `digits` times ten to the power of `shift`, rounded. `digits` must have no leading zeros.
 fn scale_digits(digits: &[u8], shift: i64) -> Option<i128> {
     let length = i64::try_from(digits.len()).ok()?;
     let number = |digits: &[u8]| {
@@ -120,10 +119,10 @@ mod tests {
     #[test]
     fn only_canonical_integers_parse() {
         for good in ["0", "-1", "10", "9223372036854775807", "-9223372036854775808"] {
-            assert_eq!(integer(good.as_bytes()), good.parse().ok(), "{good}");
+            assert_eq!(to_i64(good.as_bytes()), good.parse().ok(), "{good}");
         }
         let bad = ["", "-", "+1", "01", "-0", " 1", "1 ", "1.0", "9223372036854775808", "0x1", "é"];
-        assert!(bad.iter().all(|text| integer(text.as_bytes()).is_none()));
+        assert!(bad.iter().all(|text| to_i64(text.as_bytes()).is_none()));
     }
 
     #[test]

@@ -34,10 +34,9 @@ const REPLY_MEMORY_FACTOR: usize = 2;
 /// The requests that one call has made to other slots, and those slots' prepared replies.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each says something else of the call")]
-pub(crate) struct Remote {
-    /// The encoded prepared replies of all slots.
+pub(crate) struct RemoteCalls {
     prepared_replies: Vec<u8>,
-    slots: BTreeMap<Slot, SlotCalls>,
+    by_slot: BTreeMap<Slot, SlotCalls>,
     /// The bytes of all requests, including one that is about to be made.
     pub(crate) request_bytes: usize,
     answered_count: usize,
@@ -52,7 +51,6 @@ pub(crate) struct Remote {
     pub(crate) needs_slot_ranges: bool,
     /// Whether the call should go straight to its primary slot, because predicting its requests saves no round trip.
     pub(crate) needs_primary_slot: bool,
-    /// Whether a script has read the clock.
     pub(crate) has_read_clock: bool,
     /// Earlier replies, used to guess a script's missing replies. Only cluster version 4 runs scripts in the primary slot.
     pub(crate) reply_hints: ReplyHints,
@@ -79,7 +77,7 @@ pub(crate) fn digest_of(request: &[u8]) -> u64 {
     content_hash::of_bytes(0, request)
 }
 
-impl Remote {
+impl RemoteCalls {
     /// Creates the initial state from `receipts`: each slot's prepared replies, as a length-prefixed argument.
     pub(crate) fn new(receipts: &[u8]) -> Option<Self> {
         let mut remote = Self { prepared_replies: receipts.to_vec(), ..Self::default() };
@@ -89,12 +87,11 @@ impl Remote {
             let slot = take_slot(&mut receipt)?;
             let asked =
                 SlotCalls { unread_replies: end - receipt.len()..end, ..SlotCalls::default() };
-            remote.slots.insert(slot, asked);
+            remote.by_slot.insert(slot, asked);
         }
         Some(remote)
     }
 
-    /// Returns the working memory used by the requests and prepared replies, in bytes.
     pub(crate) const fn memory_bytes(&self) -> usize {
         REQUEST_MEMORY_FACTOR * self.request_bytes
             + REPLY_MEMORY_FACTOR * self.prepared_replies.len()
@@ -104,7 +101,7 @@ impl Remote {
     pub(crate) fn request(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
         sunstar_meter::charge_bytes(30, request.len());
         let slot = self.slot_ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
-        let asked = self.slots.entry(slot).or_default();
+        let asked = self.by_slot.entry(slot).or_default();
         if asked.requests.is_empty() {
             asked.first_request_index = self.answered_count + self.guessed_reply_count;
         }
@@ -129,7 +126,7 @@ impl Remote {
     /// Guesses a reply by searching the slot's remaining prepared replies for an identical request. Different requests
     /// preceded it this time, but they rarely affect its reply.
     pub(crate) fn earlier_reply(&mut self, slot: Slot, digest: u64) -> Option<Vec<u8>> {
-        let asked = self.slots.get_mut(&slot)?;
+        let asked = self.by_slot.get_mut(&slot)?;
         let mut rest = &self.prepared_replies[asked.unread_replies.clone()];
         let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
         let (_, reply) = replies.take(REPLY_SEARCH_WINDOW).find(|&(own, _)| own == digest)?;
@@ -137,7 +134,6 @@ impl Remote {
         (!matches!(reply, [] | [LIMIT_ERROR_TAG | b'-', ..])).then(|| reply.to_vec())
     }
 
-    /// Fails if a script has exceeded its limit on guessed replies.
     pub(crate) const fn check_guess_limit(&self) -> Result<(), Failure> {
         if self.guessed_reply_count > GUESSED_REPLIES_BASE + 2 * self.answered_count {
             return Err(static_limit("ERR no client is told this"));
@@ -157,7 +153,6 @@ impl Remote {
             .collect()
     }
 
-    /// Returns each slot's requests, with the slots in order of first use.
     pub(crate) fn requests_by_first_use(&self) -> Vec<(Slot, Vec<u8>)> {
         let mut needs: Vec<_> = self.requested_slots().collect();
         needs.sort_by_key(|(_, it)| it.first_request_index);
@@ -175,6 +170,6 @@ impl Remote {
     }
 
     fn requested_slots(&self) -> impl Iterator<Item = (Slot, &SlotCalls)> {
-        self.slots.iter().filter(|(_, it)| !it.requests.is_empty()).map(|(&slot, it)| (slot, it))
+        self.by_slot.iter().filter(|(_, it)| !it.requests.is_empty()).map(|(&slot, it)| (slot, it))
     }
 }

@@ -7,11 +7,11 @@ use std::ops::Range;
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
-use sunstar_store::string::{LongString, Text};
+use sunstar_store::string::{LongString, StrRef};
 
 use super::failure::{Failure, over_limit, static_limit};
 use super::float;
-use crate::api::allowance::Shortage;
+use crate::api::allowance::NoMemory;
 use crate::state::reply_parts::ReplyParts;
 
 /// The size limit of a multi-element reply that must fit one frame. It leaves space for a transaction's later replies.
@@ -53,7 +53,7 @@ pub(crate) struct ReplyLimit {
     /// The maximum to which `bytes` grows as the call unpacks stream entries. At least `bytes`.
     ceiling_bytes: usize,
     /// The call's available memory, and the shortage to report if that is what limits the reply.
-    memory_cap: Option<(usize, Shortage)>,
+    memory_cap: Option<(usize, NoMemory)>,
 }
 
 impl ReplyLimit {
@@ -72,7 +72,7 @@ impl ReplyLimit {
 
     /// Lowers the limit to `bytes` of available memory; exceeding that fails with `shortage`.
     #[inline]
-    pub(crate) const fn capped_at(self, bytes: usize, shortage: Shortage) -> Self {
+    pub(crate) const fn capped_at(self, bytes: usize, shortage: NoMemory) -> Self {
         if bytes < self.bytes {
             Self { bytes, ceiling_bytes: bytes, memory_cap: Some((bytes, shortage)) }
         } else {
@@ -82,7 +82,7 @@ impl ReplyLimit {
 
     /// Lets the limit grow by the bytes unpacked from streams, up to `ceiling`; exceeding that fails with `shortage`.
     #[inline]
-    pub(crate) fn with_ceiling(self, ceiling: usize, shortage: Shortage) -> Self {
+    pub(crate) fn with_ceiling(self, ceiling: usize, shortage: NoMemory) -> Self {
         let memory_cap = self.memory_cap.or(Some((ceiling, shortage)));
         Self { ceiling_bytes: ceiling.max(self.bytes), memory_cap, ..self }
     }
@@ -113,13 +113,11 @@ impl Reply {
         Self { is_for_client: true, ..Self::new_nested(buffer, bound) }
     }
 
-    /// The whole reply in one buffer.
     #[inline]
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         if self.parts.len() == 0 { self.tail } else { self.bytes_from(0).into_owned() }
     }
 
-    /// Takes the whole reply as a list of buffers, leaving the reply empty.
     pub(crate) fn take_parts(&mut self) -> ReplyParts {
         self.finish_part();
         std::mem::take(&mut self.parts)
@@ -141,7 +139,6 @@ impl Reply {
         self.limit.current_bytes().saturating_sub(self.copied_bytes())
     }
 
-    /// Shortens the reply to `length` bytes.
     pub(crate) fn truncate(&mut self, length: usize) {
         self.tail.truncate(length.saturating_sub(self.parts.len()));
         self.parts.truncate(length);
@@ -170,7 +167,6 @@ impl Reply {
         }
     }
 
-    /// Returns the reply's bytes from offset `length` on.
     pub(crate) fn bytes_from(&self, length: usize) -> Cow<'_, [u8]> {
         if let Some(start) = length.checked_sub(self.parts.len()) {
             return self.tail[start..].into();
@@ -254,12 +250,11 @@ impl Reply {
         self.push_raw(format!("${length}\r\n").as_bytes());
     }
 
-    /// Appends a range of a string, as a bulk string.
     #[inline]
-    pub(crate) fn bulk_range(&mut self, text: Text<'_>, range: Range<usize>) {
+    pub(crate) fn bulk_range(&mut self, text: StrRef<'_>, range: Range<usize>) {
         match text {
-            Text::Short(bytes) => self.bulk(&bytes[range]),
-            Text::Long(string) => self.long_text(string, range),
+            StrRef::Short(bytes) => self.bulk(&bytes[range]),
+            StrRef::Long(string) => self.long_text(string, range),
         }
     }
 
@@ -279,9 +274,8 @@ impl Reply {
         self.push_raw(b"\r\n");
     }
 
-    /// Appends a whole string, or null.
     #[inline]
-    pub(crate) fn maybe_text(&mut self, text: Option<Text<'_>>) {
+    pub(crate) fn maybe_text(&mut self, text: Option<StrRef<'_>>) {
         match text {
             Some(text) => self.bulk_range(text, 0..text.len()),
             None => self.null(),
@@ -299,12 +293,10 @@ impl Reply {
         }
     }
 
-    /// Writes the header of an array with `values` elements.
     pub(crate) fn array(&mut self, values: usize) {
         self.writer().array(values);
     }
 
-    /// Writes the header of a map with `pairs` entries.
     pub(crate) fn map(&mut self, pairs: usize) {
         self.writer().map(pairs);
     }
@@ -314,7 +306,6 @@ impl Reply {
         self.writer().stored_nested_map(pairs);
     }
 
-    /// Writes the header of a set with `members` elements.
     pub(crate) fn set(&mut self, members: usize) {
         self.writer().set(members);
     }
@@ -348,7 +339,6 @@ impl Reply {
         self.check_size()
     }
 
-    /// Fails if the reply has become too long.
     #[inline]
     pub(crate) fn check_size(&self) -> Result<(), Failure> {
         if self.copied_bytes() > self.limit.bytes
@@ -359,7 +349,6 @@ impl Reply {
         Ok(())
     }
 
-    /// Returns the error for a reply that has exceeded its size limit.
     #[cold]
     pub(crate) fn too_long_error(&self) -> Failure {
         match self.limit.current_bytes() {

@@ -16,7 +16,7 @@ use super::reply::Reply;
 use super::work;
 
 /// Runs a call in a log entry, and rolls it back if it exceeds a limit.
-pub(crate) fn run(
+pub(crate) fn run_atomically(
     space: &mut Keyspace<'_>,
     reply: &mut Reply,
     call: impl FnOnce(&mut Keyspace<'_>, &mut Reply) -> Result<(), Failure>,
@@ -29,8 +29,8 @@ pub(crate) fn run(
             .and_then(|()| {
                 let (room, tables) = (&space.budget, space.tables());
                 space.check_maxmemory()?;
-                room.check(tables.bytes(), space.adds_data)?;
-                Ok(room.check_reply_fits(tables.bytes(), reply.len())?)
+                room.check(tables.memory(), space.adds_data)?;
+                Ok(room.check_reply_fits(tables.memory(), reply.len())?)
             })
             .and(outcome);
     }
@@ -44,7 +44,7 @@ pub(crate) fn run(
 }
 
 /// Checks the work, reply and memory limits between the commands of a transaction or script.
-pub(crate) fn check_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
+pub(crate) fn check_call_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
     check_work_and_reply(space, reply_bytes)?;
     if space.adds_data {
         space.budget.check_data_mid_call(space.tables())?;
@@ -52,9 +52,9 @@ pub(crate) fn check_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(
     space.check_memory(0)
 }
 
-/// Like [`check_limits`], after a command that has added to the call's reply.
-pub(crate) fn check_reply(space: &Keyspace<'_>, reply: &Reply) -> Result<(), Failure> {
-    check_limits(space, reply.len())?;
+/// Like [`check_call_limits`], after a command that has added to the call's reply.
+pub(crate) fn check_reply_limits(space: &Keyspace<'_>, reply: &Reply) -> Result<(), Failure> {
+    check_call_limits(space, reply.len())?;
     if space.owner_id.is_some() { reply.check_size() } else { Ok(()) }
 }
 

@@ -1,18 +1,18 @@
 //! The work costs of commands, and limits on what one command may do to large collections.
 //!
-//! Metering is cooperative: a command calls [`check`] in each loop whose length is bounded by neither its arguments nor
+//! Metering is cooperative: a command calls [`check_limits`] in each loop whose length is bounded by neither its arguments nor
 //! its reply. The limits on elements and bytes bound the memory of intermediate results.
 
 use sunstar_base::{Rules, glob};
 use sunstar_meter as meter;
-use sunstar_meter::Policy;
+use sunstar_meter::MeterPolicy;
 use sunstar_store::collection::Collection;
 
 use super::failure::{Failure, over_limit};
 
 /// The limits on the elements, and their total bytes, that one command may copy, sort, combine or remove singly.
 const ELEMENTS_MAX: usize = 4_000_000;
-const BYTES_MAX: usize = 1 << 30;
+const COMMAND_BYTES_MAX: usize = 1 << 30;
 
 /// The limits on elements and bytes before cluster version 4, when the meter had no limit and these bounded a command's time too.
 const LEGACY_ELEMENTS_MAX: usize = 500_000;
@@ -28,34 +28,35 @@ const UNMETERED_PARSE_BYTES: usize = 64;
 /// The factor by which comparing a list element is cheaper than other per-element work.
 pub(crate) const LIST_SEARCH_COST_DIVISOR: usize = 32;
 
-pub(crate) const LEGACY_POLICY: Policy = Policy {
+pub(crate) const LEGACY_POLICY: MeterPolicy = MeterPolicy {
     elements_max: LEGACY_ELEMENTS_MAX,
     bytes_max: LEGACY_BYTES_MAX,
     counts_surcharges: false,
 };
-const CURRENT_POLICY: Policy =
-    Policy { elements_max: ELEMENTS_MAX, bytes_max: BYTES_MAX, counts_surcharges: true };
+const CURRENT_POLICY: MeterPolicy = MeterPolicy {
+    elements_max: ELEMENTS_MAX,
+    bytes_max: COMMAND_BYTES_MAX,
+    counts_surcharges: true,
+};
 
-/// Returns the metering policy of a cluster version.
 #[inline]
-pub(crate) const fn policy_for(rules: Rules) -> &'static Policy {
+pub(crate) const fn policy_for(rules: Rules) -> &'static MeterPolicy {
     if rules.meters_all_bytes() {
         &CURRENT_POLICY
     } else if rules.meters_calls() {
-        &Policy { counts_surcharges: false, ..CURRENT_POLICY }
+        &MeterPolicy { counts_surcharges: false, ..CURRENT_POLICY }
     } else {
         &LEGACY_POLICY
     }
 }
 
-/// Starts the meter for a call with a budget of `work_max` instructions.
 #[inline]
-pub(crate) fn begin(work_max: u64, terms: &'static Policy) {
+pub(crate) fn start_meter(work_max: u64, terms: &'static MeterPolicy) {
     meter::begin_call(work_max);
     meter::set_policy(terms);
 }
 
-pub(crate) fn check(elements: usize) -> Result<(), Failure> {
+pub(crate) fn check_limits(elements: usize) -> Result<(), Failure> {
     if elements > meter::policy().elements_max {
         return Err(size_limit_error());
     }
@@ -63,12 +64,12 @@ pub(crate) fn check(elements: usize) -> Result<(), Failure> {
 }
 
 pub(crate) fn check_bytes(bytes: usize) -> Result<(), Failure> {
-    if bytes <= meter::policy().bytes_max { check(0) } else { Err(size_limit_error()) }
+    if bytes <= meter::policy().bytes_max { check_limits(0) } else { Err(size_limit_error()) }
 }
 
 /// Checks the work limits for processing `count` elements of the collection's average size.
 pub(crate) fn check_elements(collection: &Collection<'_>, count: usize) -> Result<(), Failure> {
-    check(count)?;
+    check_limits(count)?;
     check_bytes(collection.size() / collection.len().max(1) * count)
 }
 
@@ -84,7 +85,6 @@ pub(crate) fn charge_command(args: &[&[u8]]) {
     meter::charge_bytes(COMMAND_BASE_COST + ARGUMENT_COST * args.len() as u64, bytes);
 }
 
-/// Charges the work meter for parsing `text` byte by byte.
 #[inline]
 pub(crate) fn charge_parsing(text: &[u8]) {
     if text.len() > UNMETERED_PARSE_BYTES {
@@ -92,7 +92,7 @@ pub(crate) fn charge_parsing(text: &[u8]) {
     }
 }
 
-/// Matches `text` against a glob. Returns false once the work budget is spent, so call [`check`] before replying.
+/// Matches `text` against a glob. Returns false once the work budget is spent, so call [`check_limits`] before replying.
 pub(crate) fn matches_glob(pattern: &[u8], text: &[u8]) -> bool {
     let mut charge = |steps: u64| {
         meter::charge(8 + steps / 2);
@@ -119,7 +119,7 @@ pub(crate) fn exhausted_error() -> Failure {
 
 #[cold]
 fn size_limit_error() -> Failure {
-    let Policy { elements_max: elements, bytes_max: bytes, .. } = meter::policy();
+    let MeterPolicy { elements_max: elements, bytes_max: bytes, .. } = meter::policy();
     over_limit(format!(
         "ERR too much work for one command (the limit is {elements} elements or {} MiB): \
          work on smaller ranges or keys",

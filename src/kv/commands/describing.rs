@@ -7,7 +7,7 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::GROUPED;
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::{Envelope, StepCall};
-use sunstar_txn::guests::JOIN;
+use sunstar_txn::guests::JOIN_STEP;
 
 use crate::api::command::Operation;
 use crate::calls::Args;
@@ -61,14 +61,16 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
 fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> String {
     let inner = |call| describe_call(call, depth + 1);
     let content = match *envelope {
-        Envelope::Once(call) => return format!("ONCE {}", inner(call)),
+        Envelope::AtMostOnce(call) => return format!("ONCE {}", inner(call)),
         _ if let Some(call) = envelope.wrapped_call() => return inner(call),
-        Envelope::Sources(_, call)
-        | Envelope::Serve(_, call)
-        | Envelope::Block { step: b"START", call, .. }
-        | Envelope::Block { step: JOIN, call: [_, call @ ..], .. } => return inner(call),
-        Envelope::Block { step: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
-        Envelope::Block { step, call, .. } => {
+        Envelope::ScriptSources(_, call)
+        | Envelope::ServeWaiters(_, call)
+        | Envelope::BlockingWait { step: b"START", call, .. }
+        | Envelope::BlockingWait { step: JOIN_STEP, call: [_, call @ ..], .. } => {
+            return inner(call);
+        }
+        Envelope::BlockingWait { step: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
+        Envelope::BlockingWait { step, call, .. } => {
             return format!("BLOCK {}: {}", escape(step), inner(call));
         }
         Envelope::SharedCalls(calls) => return describe_each(calls.iter().copied(), depth),

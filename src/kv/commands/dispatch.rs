@@ -49,7 +49,7 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     if space.tables().tracks_usage() {
         space.touch_keys(args);
     }
-    let outcome = if space.tables().recorder().records_key_events() {
+    let outcome = if space.tables().event_recorder().records_key_events() {
         notifications::run_recording_events(space, args, |space| handler(space, args, reply))
     } else {
         handler(space, args, reply)
@@ -60,7 +60,7 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     outcome
 }
 
-/// Whether a command stores what its client has sent, and is refused when memory is full.
+/// Returns whether a command stores new client data, and so is rejected when memory is full.
 #[inline]
 fn adds_data(space: &Keyspace<'_>, command: &Command) -> bool {
     match command.id {
@@ -93,33 +93,33 @@ const fn handler(id: Id) -> Handler {
         | Id::PubSub(_)
         | Id::Scripting(_)
         | Id::Server(_)
-        | Id::Transaction(_) => builtins::run,
+        | Id::Transaction(_) => builtins::run_builtin,
     }
 }
 
 const fn call_handler(id: CallCommand) -> Handler {
     match id {
         CallCommand::CALL_CLOCK => keys::slot_wall_clock,
-        CallCommand::CALL_COUNTSLOT => slots::count,
+        CallCommand::CALL_COUNTSLOT => slots::count_slot_keys,
         CallCommand::CALL_COUNTSLOTS => slots::count_slots,
         CallCommand::CALL_EXEC => exec::exec,
         CallCommand::CALL_FLUSHSLOT => slots::flush,
         CallCommand::CALL_KEYSPACE => everywhere::handle,
         CallCommand::CALL_KEYSSLOT => slots::keys,
         CallCommand::CALL_LOADSLOT => load::load_slot,
-        CallCommand::CALL_MEMORY => keys::memory,
+        CallCommand::CALL_MEMORY => keys::memory_usage,
         CallCommand::CALL_OBJECT => keys::object,
         CallCommand::CALL_ONCE => once::once,
         CallCommand::CALL_PUBLISH | CallCommand::CALL_SPUBLISH => notifications::publish,
         CallCommand::CALL_RANDOMSLOT => slots::random_key,
-        CallCommand::CALL_REGISTRY => registry::write,
-        CallCommand::CALL_REGISTRY_RO => registry::read,
-        CallCommand::CALL_RUN | CallCommand::CALL_RUN_RO => scripts::run,
+        CallCommand::CALL_REGISTRY => registry::handle_write,
+        CallCommand::CALL_REGISTRY_RO => registry::handle_read,
+        CallCommand::CALL_RUN | CallCommand::CALL_RUN_RO => scripts::run_script,
         CallCommand::CALL_SCANSLOT => slots::scan,
         CallCommand::CALL_SCANSLOTS => slots::scan_slots,
         CallCommand::CALL_SESSION => once::session,
         CallCommand::CALL_SLOTHASH => load::slot_hash,
-        CallCommand::CALL_STOPPED => scripts::since_stop,
+        CallCommand::CALL_STOPPED => scripts::ms_since_stop,
         CallCommand::CALL_SWAPSLOTS => slots::swap_slots,
         CallCommand::CALL_UNWATCH => watch::unwatch,
         CallCommand::CALL_VERSION => watch::version,

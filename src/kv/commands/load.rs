@@ -21,7 +21,7 @@ const DATE_OFFSET_MAX: u64 = 1 << 44;
 /// Handles `LOADSLOT date-ahead piece`, which loads one chunk of a backup. Chunk 0 clears the slot first.
 pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_version_and_arity(space, &args, 3)?;
-    let date_ahead = number::integer(args[1]).filter(|ms| ms.unsigned_abs() <= DATE_OFFSET_MAX);
+    let date_ahead = number::to_i64(args[1]).filter(|ms| ms.unsigned_abs() <= DATE_OFFSET_MAX);
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
     // The error text must match that of older releases exactly, because replies are part of the replicated state.
     let known = match space.rules() {
@@ -50,7 +50,7 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
         tables.set_clock_offset(slot, tables.context().wall_offset_ms - date_ahead);
     }
     for change in piece.changes() {
-        if let Change::Put { name, meta, form, value } = change {
+        if let Change::Put { name, meta, format: form, value } = change {
             tables.raw_cursor(slot, name).load_encoded(form, value, meta);
         }
     }
@@ -72,22 +72,22 @@ fn check_version_and_arity(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -
     if args.len() == arity { Ok(()) } else { Err(wrong_arity(args[0])) }
 }
 
-/// Returns whether a change may be loaded. Commands trust the records that they find, so a malformed one must not get in.
+/// Validates a key or internal record from a backup. Commands assume that internal records are well-formed.
 fn is_loadable(change: Change<'_>) -> bool {
-    let Change::Put { name, form, value, .. } = change else { return false };
+    let Change::Put { name, format, value, .. } = change else { return false };
     if name == DB_MAP {
-        form == Format::String && DatabaseMap::decode(value).is_some()
-    } else if name.is_record && !registry::is_record(name.key, form) {
-        form == Format::String && !name.is_marker() && once::is_record(value)
+        format == Format::String && DatabaseMap::decode(value).is_some()
+    } else if name.is_record && !registry::is_registry_record(name.key, format) {
+        format == Format::String && !name.is_marker() && once::is_valid_record(value)
     } else {
-        form.only_adds(value)
+        format.only_adds(value)
     }
 }
 
 fn reply_slot_summary(space: &Keyspace<'_>, reply: &mut Reply) {
-    let (sums, entries) = space.tables().slot_sums(space.slot);
+    let (sums, entries) = space.tables().slot_totals(space.slot);
     reply.array(3);
     reply.integer(sums.content_hash.cast_signed());
-    reply.integer((entries as u64 - u64::from(sums.records)).cast_signed());
+    reply.integer((entries as u64 - u64::from(sums.record_count)).cast_signed());
     reply.integer(space.now());
 }

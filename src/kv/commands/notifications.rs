@@ -2,11 +2,11 @@
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_commands::Event::{
-    self, Always, Append, ByHandler, ByOptions, Edit, Pair, Rename, Replace, Silent, Store,
+    self, Append, ByHandler, ByOptions, Edit, EditOrNoop, Pair, Rename, Replace, Silent, Store,
     StoreEach, StoreTtl, Transfer,
 };
 use sunstar_commands::Id;
-use sunstar_store::effects::{DEL, EventRecorder, EventType, KeyChange, NEW};
+use sunstar_store::effects::{DEL_EVENT, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT};
 
 use crate::calls::failure::static_limit;
 use crate::calls::keyspace::Keyspace;
@@ -24,12 +24,11 @@ pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
         space.working_bytes += args[2].len();
         space.check_working_memory(0)?;
     }
-    space.tables_mut().recorder_mut().add_message(args.id() == Id::CALL_SPUBLISH, args[1], args[2]);
+    space.tables_mut().events_mut().add_message(args.id() == Id::CALL_SPUBLISH, args[1], args[2]);
     reply.integer(0);
     Ok(())
 }
 
-/// Runs a command, and records its events.
 #[inline(never)]
 pub(super) fn run_recording_events(
     space: &mut Keyspace<'_>,
@@ -48,10 +47,10 @@ pub(super) fn run_recording_events(
     // A missing stream counts as length 1, because the new stream's header will take one element.
     let before = matches!(event, Append(..)).then(|| length(space).unwrap_or(1));
     let expiry = matches!(event, StoreTtl(_)).then(|| space.expiry(args[1]));
-    space.tables_mut().recorder_mut().replace_changes(Some(Vec::new()));
+    space.tables_mut().events_mut().replace_changes(Some(Vec::new()));
     let outcome = run(space);
     let mut touches =
-        space.tables_mut().recorder_mut().replace_changes(None).expect("such commands do not nest");
+        space.tables_mut().events_mut().replace_changes(None).expect("such commands do not nest");
     outcome?;
     if let Append(added, trimmed) = event {
         event = if length(space) <= before { Pair(added, trimmed) } else { Edit(added) };
@@ -63,7 +62,7 @@ pub(super) fn run_recording_events(
             _ => Pair(stored, (b'g', "expire")),
         };
     }
-    if matches!(event, Always(_)) && touches.is_empty() && space.contains(args[1]) {
+    if matches!(event, EditOrNoop(_)) && touches.is_empty() && space.contains(args[1]) {
         let (database, key) = (space.scope.database, args[1].into());
         touches.push(KeyChange { database, key, is_new: false, is_removed: false });
     }
@@ -75,7 +74,7 @@ pub(super) fn run_recording_events(
             is_same
         });
     }
-    record_events(event, space.handler_events, &touches, space.tables_mut().recorder_mut());
+    record_events(event, space.handler_events, &touches, space.tables_mut().events_mut());
     Ok(())
 }
 
@@ -90,7 +89,7 @@ fn record_events(
     for (position, touch) in touches.iter().enumerate() {
         let has_lived = !touch.is_removed || matches!(event, ByHandler);
         if has_lived && (touch.is_new || matches!(event, Replace(_) | Rename(..))) {
-            add(NEW, touch);
+            add(NEW_KEY_EVENT, touch);
         }
         match event {
             Rename(from, to) => {
@@ -100,7 +99,7 @@ fn record_events(
                 return add(to, touch);
             }
             Store(_) | StoreEach(_) | Replace(_) | Pair(..) if touch.is_removed => {}
-            Edit(label) | Always(label) | Store(label) | StoreEach(label) | Replace(label) => {
+            Edit(label) | EditOrNoop(label) | Store(label) | StoreEach(label) | Replace(label) => {
                 add(label, touch);
             }
             Pair(first, second) => {
@@ -114,7 +113,7 @@ fn record_events(
             }
         }
         if touch.is_removed {
-            add(DEL, touch);
+            add(DEL_EVENT, touch);
         }
     }
 }

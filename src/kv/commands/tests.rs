@@ -99,7 +99,6 @@ impl Host {
         assert_eq!(self.machine.data_size(), self.machine.recomputed_data_size());
     }
 
-    /// Returns a machine restored from this one's snapshot.
     fn restored(&self) -> Self {
         let mut restore = Restorer::new(self.machine.group());
         let mut snapshot = self.machine.snapshot();
@@ -332,7 +331,7 @@ fn keys_expire_by_log_time() {
     host.now_ms = 1_200;
     assert_eq!(host.send("GET {t}s"), "$1 y");
     assert_eq!(host.read("EXISTS {t}b {t}copy"), (Status::Ok, ":0".to_owned()));
-    assert_eq!(host.machine.keys(), 1, "the entry removed them");
+    assert_eq!(host.machine.key_count(), 1, "the entry removed them");
     assert_eq!(host.machine.next_expiry(), None);
     // Expired keys stay expired when the leader's clock goes backwards.
     host.now_ms = 500;
@@ -348,13 +347,13 @@ fn expired_keys_vanish_at_once_and_are_removed_incrementally() {
     }
     host.now_ms += 100;
     assert_eq!(host.send("GET {t}7"), "_");
-    assert!((1..=1_000 - 512).contains(&host.machine.keys()), "{}", host.machine.keys());
+    assert!((1..=1_000 - 512).contains(&host.machine.key_count()), "{}", host.machine.key_count());
     assert_eq!(host.machine.get(b"{t}999"), Ok(None));
     assert_eq!(host.read("KEYSSLOT 10"), (Status::Ok, "*0".to_owned()));
     let mut restored = host.restored();
     for host in [&mut host, &mut restored] {
         (0..5).for_each(|_| assert_eq!(host.send("EXISTS {t}1"), ":0"));
-        assert_eq!(host.machine.keys(), 0);
+        assert_eq!(host.machine.key_count(), 0);
         host.check_invariants();
     }
     assert_eq!(host.machine.state_hash(), restored.machine.state_hash());
@@ -405,7 +404,7 @@ fn values_too_large_are_refused_and_change_nothing() {
     assert_eq!(status(&[b"MSET", b"{t}b", b"1", b"{t}a", &large]), Status::ValueTooLarge);
     assert_eq!(status(&[b"SETBIT", b"{t}a", b"8388608", b"1"]), Status::ValueTooLarge);
     assert_eq!(status(&[b"SETRANGE", b"{t}a", b"1048576", b"1"]), Status::ValueTooLarge);
-    assert_eq!(host.machine.keys(), 0);
+    assert_eq!(host.machine.key_count(), 0);
 }
 
 #[test]
@@ -444,7 +443,6 @@ fn a_transaction_is_carried_out_if_nothing_watched_has_changed() {
     );
 }
 
-/// Opens a `ONCE` session and returns its token.
 fn open_token(host: &mut Host) -> String {
     let opened = host.send("SESSION OPEN");
     opened.split(' ').nth(1).expect("a length and the token").to_owned()
@@ -468,7 +466,7 @@ fn once_deduplicates_after_a_slot_migration() {
     entry(&mut target);
     let since = target.begin_import(slot()).expect("absent");
     host.machine.freeze_slot(slot()).expect("served");
-    let mut pieces = host.machine.export(slot()).expect("frozen").contents(since);
+    let mut pieces = host.machine.export(slot()).expect("frozen").all_chunks(since);
     while let Some(piece) = pieces.next_piece(50) {
         entry(&mut target);
         target.import_chunk(&piece).expect("the next one");
@@ -520,7 +518,7 @@ fn once_executes_each_sequence_number_once() {
     assert_eq!(host.send(&once(199)), ":198");
     host.now_ms += 1;
     assert!(host.send(&once(199)).starts_with("-SESSION_EXPIRED"));
-    assert_eq!(host.machine.records(), 0);
+    assert_eq!(host.machine.once_count(), 0);
     host.check_invariants();
 }
 

@@ -18,7 +18,6 @@ pub(crate) struct LockRequester {
     pub(crate) priority: Option<u64>,
 }
 
-/// The lock or lock queue entry that blocks access to a key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Conflict {
     pub(crate) key: KeyLock,

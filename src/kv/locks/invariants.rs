@@ -57,8 +57,8 @@ mod tests {
 
     const SLOT: Slot = Slot::new(5).expect("below the count");
 
-    /// Checks a table of these records: each with its kind, owner, rank, the hash of its key, and its expiry.
-    fn check(mode: LockMode, records: &[(LockKind, u64, u64, u64, u64)]) {
+    /// Checks the invariants of a lock table built from `records`: tuples of kind, owner, rank, key hash and expiry.
+    fn check_lock_records(mode: LockMode, records: &[(LockKind, u64, u64, u64, u64)]) {
         let mut tables = State::new(&SlotSet::full()).tables;
         for &(kind, nonce, rank, hash, expiry) in records {
             let name =
@@ -75,11 +75,11 @@ mod tests {
 
     #[test]
     fn shared_locks_may_overlap_and_disjoint_writers_pass() {
-        check(
+        check_lock_records(
             LockMode::Shared,
             &[(LockKind::Prepared, 1, 1, 8, 0), (LockKind::Prepared, 2, 1, 8, 0)],
         );
-        check(
+        check_lock_records(
             LockMode::Exclusive,
             &[(LockKind::Prepared, 1, 1, 8, 0), (LockKind::Prepared, 2, 1, 16, 0)],
         );
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "shares a key")]
     fn two_writers_of_one_key_are_caught() {
-        check(
+        check_lock_records(
             LockMode::Exclusive,
             &[(LockKind::Prepared, 1, 1, 8, 0), (LockKind::Prepared, 2, 1, 8, 0)],
         );
@@ -97,19 +97,19 @@ mod tests {
     #[test]
     #[should_panic(expected = "never lapse")]
     fn a_pipeline_without_a_lease_is_caught() {
-        check(LockMode::Exclusive, &[(LockKind::Pipeline, 1, 0, 8, 0)]);
+        check_lock_records(LockMode::Exclusive, &[(LockKind::Pipeline, 1, 0, 8, 0)]);
     }
 
     #[test]
     #[should_panic(expected = "is Some((1, 1))'s")]
     fn a_lock_with_another_age_than_its_transaction_is_caught() {
-        check(LockMode::Exclusive, &[(LockKind::Prepared, 1, 2, 8, 0)]);
+        check_lock_records(LockMode::Exclusive, &[(LockKind::Prepared, 1, 2, 8, 0)]);
     }
 
     #[test]
     #[should_panic(expected = "twice")]
     fn duplicate_queue_entries_of_one_ticket_are_caught() {
-        check(
+        check_lock_records(
             LockMode::Shared,
             &[(LockKind::QueuedLock, 1, 1, 8, 99), (LockKind::QueuedLock, 1, 2, 8, 99)],
         );

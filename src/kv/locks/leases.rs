@@ -32,13 +32,13 @@ pub(crate) fn renew_pipelines(tables: &mut SlotTables) {
     }
 }
 
-pub(crate) fn remove(tables: &mut SlotTables, keeper: Slot, name: &[u8]) {
+pub(crate) fn remove_lock(tables: &mut SlotTables, keeper: Slot, name: &[u8]) {
     tables.live_cursor(keeper, Name::of_record(name)).remove();
 }
 
-/// A lock of this kind and owner that has keys or its record in the slot.
+/// Returns a lock of the given kind and owner that covers keys of `slot` or is stored in `slot`.
 #[inline]
-pub(crate) fn by_owner(
+pub(crate) fn find_by_owner(
     tables: &SlotTables,
     slot: Slot,
     kind: LockKind,

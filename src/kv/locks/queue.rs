@@ -11,7 +11,7 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::records::prepare_name;
 use sunstar_store::table::{Location, Name};
 use sunstar_txn::encoding::take_word;
-use sunstar_txn::locks::{FREE, Notice, OVERDUE_PREFIX, WAITING_PREFIX};
+use sunstar_txn::locks::{FREE, OVERDUE_PREFIX, WAITING_PREFIX, WaitNotice};
 
 use super::conflicts::{Conflict, find, lock_for};
 use super::leases;
@@ -25,7 +25,7 @@ const LEASE_MS: u64 = 1_500;
 /// The lock queue ticket of a slot that is waiting to migrate.
 const MIGRATION_TICKET: u64 = u64::MAX;
 
-/// The keys that a client waits for. A refusal lists them, and the client sends the list back to join the queue.
+/// The keys whose locks a client waits for. A conflict reply lists them, and the client resends the list to queue.
 #[derive(Debug, Default)]
 pub(crate) struct WantedKeys {
     /// The owner of the one lock that the client waits for, or 0 for all locks on the keys.
@@ -97,7 +97,7 @@ impl QueuePosition {
 ///
 /// On renewal, a command keeps only the keys that are still locked. Otherwise one long-lived lock would indirectly
 /// block transactions on all the command's other keys.
-pub(crate) fn enter(
+pub(crate) fn enqueue(
     tables: &mut SlotTables,
     keeper: Slot,
     kind: LockKind,
@@ -115,7 +115,7 @@ pub(crate) fn enter(
         None => {}
     }
     KeyLock::normalize(&mut wanted.keys);
-    leave(tables, keeper, ticket);
+    dequeue(tables, keeper, ticket);
     leases::put(
         tables,
         keeper,
@@ -127,13 +127,13 @@ pub(crate) fn enter(
     let Some(is_overdue) = blockers(tables, place).map(|it| it.1).max() else {
         return FREE.to_vec();
     };
-    let notice = Notice { token: wakeup_token(tables, place), pause_ms: RENEWAL_INTERVAL_MS };
+    let notice = WaitNotice { token: wakeup_token(tables, place), pause_ms: RENEWAL_INTERVAL_MS };
     notice.encode_with_prefix(if is_overdue { OVERDUE_PREFIX } else { WAITING_PREFIX })
 }
 
-pub(crate) fn leave(tables: &mut SlotTables, keeper: Slot, ticket: u64) {
+pub(crate) fn dequeue(tables: &mut SlotTables, keeper: Slot, ticket: u64) {
     if let Some(name) = find_entry(tables, keeper, ticket).map(|place| place.name.clone()) {
-        leases::remove(tables, keeper, &name);
+        leases::remove_lock(tables, keeper, &name);
     }
 }
 
@@ -164,7 +164,7 @@ pub(crate) fn is_migration_queued(tables: &SlotTables, slot: Slot) -> bool {
 }
 
 pub(crate) fn dequeue_migration(tables: &mut SlotTables, slot: Slot) {
-    leave(tables, slot, MIGRATION_TICKET);
+    dequeue(tables, slot, MIGRATION_TICKET);
 }
 
 fn find_entry(tables: &SlotTables, keeper: Slot, ticket: u64) -> Option<&Lock> {
@@ -214,7 +214,7 @@ pub(crate) fn is_abandoned(tables: &SlotTables, lock: &Lock) -> bool {
 fn has_live_range_lock(tables: &SlotTables, slot: Slot) -> bool {
     tables.locked_range(slot..=slot).is_some_and(|range| {
         let record =
-            tables.live(*range.start(), Name::of_record(&prepare_name(Some(*range.end()))));
+            tables.live_entry(*range.start(), Name::of_record(&prepare_name(Some(*range.end()))));
         record.is_some_and(|it| !is_lease_expired(tables, *range.start(), it))
     })
 }

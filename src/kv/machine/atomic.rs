@@ -18,7 +18,7 @@
 use sunstar_base::Slot;
 use sunstar_store::indexes::LockMode;
 
-use super::batch::{Batch, LOCKED};
+use super::batch::{Batch, LOCKED_OUTCOME};
 use crate::api::command::{Answer, Command, Operation, Position, Status};
 use crate::commands::native::execute::{Outcome, execute};
 use crate::locks::conflicts::is_unlocked;
@@ -26,15 +26,13 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::state::session::{Lookup, SavedResult};
 
 impl Batch<'_> {
-    /// Executes all of the commands or none, unless the session has seen their sequences: then the
-    /// answers are what the session remembers. `None` stands for a command of unknown kind. The first
-    /// command's place is `first`, and the others follow it.
+    /// Executes `commands` atomically, at consecutive log positions from `first`. Duplicates get the session's cached
+    /// answers instead. `None` is a command of unknown kind.
     ///
-    /// Any status but those of [`Status::is_success`] means that nothing was changed by any of them.
+    /// If any status fails [`Status::is_success`], no command had an effect.
     ///
     /// # Panics
-    /// If `first` is not in the entry that was begun, or the keys lie in more than one slot, or a sequence number
-    /// occurs twice.
+    /// If `first` is not in the current log entry, the keys are in more than one slot, or a sequence number occurs twice.
     pub fn apply_atomic(
         &mut self,
         first: Position,
@@ -60,7 +58,8 @@ impl Batch<'_> {
         let rows = places.zip(&known).zip(outcomes);
         let mut answers: Vec<_> =
             rows.map(|((place, command), outcome)| self.answer(place, command, outcome)).collect();
-        if let Some(last) = answers.last_mut().filter(|it| (it.status, it.number) == LOCKED) {
+        if let Some(last) = answers.last_mut().filter(|it| (it.status, it.number) == LOCKED_OUTCOME)
+        {
             last.reply = self.locks_to_await(&known);
         }
         answers

@@ -1,33 +1,33 @@
-//! Applying one session's commands exactly once: execute and remember, or answer from the session.
+//! Applies a session's commands exactly once: executes new ones, and answers retries from cached results.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, Index, Rules, Sequence, SessionId, Slot, sources};
-use sunstar_store::allocation::GROWTH_MAX;
+use sunstar_store::allocation::ESTIMATE_STEP_MAX;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{BATCH, Intent, prefetch_calls};
+use sunstar_store::slots::{Access, BATCH, prefetch_calls};
 use sunstar_store::table::Location;
 use sunstar_txn::{FOREIGN_KEY_ANSWER, Step};
 
-use super::{Content, Machine, SUSPENDED};
-use crate::api::allowance::{Budget, DataLimit, EntryMemoryLimits, Shortage, SizeLimit};
+use super::{Dataset, Machine, SUSPENDED};
+use crate::api::allowance::{Budget, DataLimit, EntryMemoryLimits, NoMemory, SizeLimit};
 use crate::api::command::{Answer, Command, Operation, Position, SessionError, Status};
 use crate::api::limits::Limits;
 use crate::api::reply_bytes::ReplyBytes;
-use crate::calls::keyspace::{Bounds, Origin};
+use crate::calls::keyspace::{CallContext, LogOrigin};
 use crate::commands::entry;
 use crate::commands::native::direct;
 use crate::commands::native::execute::{Outcome, execute, execute_at};
 use crate::locks::queue::WantedKeys;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
-use crate::state::applied::Applied;
+use crate::state::applied::AppliedEntry;
 use crate::state::session::{Lookup, SavedResult, Session, SessionTotals};
 
-/// How many expired keys each command removes, beyond those that its entry does. A command usually sets one key, so expired
-/// keys cannot pile up.
+/// The number of expired keys removed per command, in addition to those removed per log entry. A command usually sets
+/// one key, so expired keys cannot pile up.
 const EXPIRED_KEYS_PER_COMMAND: usize = 2;
 
 /// The reply to a call that an operator has skipped. Sessions cache it, so it must be identical in all releases.
@@ -35,7 +35,7 @@ const SKIPPED_REPLY: &[u8] =
     b"-ERR not executed: an operator had this command skipped, because it crashed the server\r\n";
 
 /// The outcome of a command whose slot is owned but whose key is locked.
-pub(super) const LOCKED: Outcome = (Status::WrongSlot, 1);
+pub(super) const LOCKED_OUTCOME: Outcome = (Status::WrongSlot, 1);
 
 /// Applies one session's commands within one log entry.
 pub struct Batch<'a> {
@@ -43,18 +43,16 @@ pub struct Batch<'a> {
     pub(super) session: &'a mut Session,
     /// The running size and hash totals over all sessions.
     pub(super) session_totals: &'a mut SessionTotals,
-    /// The index of the log entry being applied.
     pub(super) log_index: Index,
-    /// The group whose log has the entry.
     group: GroupId,
     /// The cluster version's rules under which the log entry is applied.
-    rules: Rules,
+    version_rules: Rules,
     memory_limits: &'a mut EntryMemoryLimits,
     limits: &'a Limits,
     /// The bytes of sessions and metadata when the batch began.
     overhead_bytes: u64,
     /// The table size up to which native commands need no memory check.
-    safe_table_bytes: u64,
+    unchecked_bytes_max: u64,
     /// The bytes of the replies to the batch's calls so far. One frame must hold them all.
     reply_bytes: usize,
     /// Whether a command was deferred for lack of memory or of a script's source, so all later commands are deferred too.
@@ -71,13 +69,11 @@ pub struct Batch<'a> {
     staging_owner: Option<Owner>,
     /// The length beyond which the batch's calls may not extend a string.
     string_bytes_max: usize,
-    /// Storage that each call reuses for its reply.
-    buffer: Vec<u8>,
+    reply_buffer: Vec<u8>,
 }
 
 impl Machine {
-    /// Begins a batch of commands of one session, all of whose results below `lowest_awaited` are
-    /// forgotten.
+    /// Begins a batch of one session's commands, and discards the session's cached results below `lowest_awaited`.
     ///
     /// # Errors
     /// [`SessionError::Expired`] if the session is not, or no longer, open.
@@ -86,18 +82,19 @@ impl Machine {
         session: SessionId,
         lowest_awaited: Sequence,
     ) -> Result<Batch<'_>, SessionError> {
-        let (Applied { index, timestamp, version, .. }, group) = (self.applied, self.group);
-        let Content { sessions, state } = self.content.as_deref_mut().expect(SUSPENDED);
+        let (AppliedEntry { index, timestamp, version, .. }, group) = (self.applied, self.group);
+        let Dataset { sessions, state } = self.content.as_deref_mut().expect(SUSPENDED);
         let (held, metadata) =
             (sessions.bytes_excluding(session), self.metadata.bytes().len() as u64);
         let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
         let overhead_bytes = held + session.bytes() + metadata;
-        let mut safe_table_bytes = Budget::safe_table_bytes(self.budget.allowance, overhead_bytes);
+        let mut unchecked_bytes_max =
+            Budget::unchecked_bytes_max(self.budget.size_limit, overhead_bytes);
         if let Some(limit) = self.budget.data_limit {
             let bytes_max =
-                state.tables.bytes().saturating_add(limit.growth_bytes_max(&state.tables));
-            safe_table_bytes = safe_table_bytes
-                .min(Budget::safe_table_bytes(SizeLimit { bytes_max, is_hard: true }, 0));
+                state.tables.memory().saturating_add(limit.growth_bytes_max(&state.tables));
+            unchecked_bytes_max = unchecked_bytes_max
+                .min(Budget::unchecked_bytes_max(SizeLimit { bytes_max, is_hard: true }, 0));
         }
         Ok(Batch {
             state,
@@ -105,8 +102,8 @@ impl Machine {
             session_totals,
             log_index: index,
             group,
-            rules: version.rules(),
-            safe_table_bytes,
+            version_rules: version.rules(),
+            unchecked_bytes_max,
             memory_limits: &mut self.budget,
             limits: if version.rules().meters_calls() { &self.limits } else { &Limits::STANDARD },
             overhead_bytes,
@@ -118,7 +115,7 @@ impl Machine {
             starts_sequence: &|_| false,
             staging_owner: None,
             string_bytes_max: usize::MAX,
-            buffer: Vec::new(),
+            reply_buffer: Vec::new(),
         })
     }
 }
@@ -126,7 +123,7 @@ impl Machine {
 impl<'a> Batch<'a> {
     /// Sets which commands depend on their predecessor, and are deferred if it cannot run. Needs cluster version 5.
     pub fn set_dependencies(&mut self, follows: &'a dyn Fn(Position) -> bool) {
-        if self.rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
+        if self.version_rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
             self.depends_on_previous = follows;
         }
     }
@@ -143,16 +140,15 @@ impl<'a> Batch<'a> {
 
     /// Forbids the batch's calls to extend a string beyond `bytes`, from cluster version 4 on.
     pub fn limit_string_length(&mut self, bytes: usize) {
-        if self.rules.has_long_values() {
+        if self.version_rules.has_long_values() {
             self.string_bytes_max = bytes;
         }
     }
 
-    /// Executes commands, as [`apply`](Self::apply) does each, and gives every one's answer to `tell`. `first`: the
-    /// place of the first.
+    /// Calls [`apply`](Self::apply) for each command from log position `first` on, and passes each answer to `tell`.
     ///
     /// # Panics
-    /// If `first` is not in the entry that was begun.
+    /// If `first` is not in the current log entry.
     pub fn apply_all<'c>(
         &mut self,
         first: Position,
@@ -174,7 +170,7 @@ impl<'a> Batch<'a> {
                     Some(Command { operation: Operation::Call { call, .. }, .. }) => call,
                     _ => &[],
                 };
-                prefetch_calls(&self.state.tables, &located[..count], Intent::Write, &call_at);
+                prefetch_calls(&self.state.tables, &located[..count], Access::Write, &call_at);
             }
             for (command, at) in next[..count].iter().zip(&located) {
                 tell(*command, self.apply_at(place, *command, *at));
@@ -186,21 +182,20 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Executes a command, unless the session has seen its sequence: then the answer is what the
-    /// session remembers. `None` stands for a command of unknown kind.
+    /// Executes a command, or returns the session's cached answer for a duplicate. `None` is a command of unknown kind.
     ///
     /// # Panics
-    /// If `place` is not in the entry that was begun.
+    /// If `place` is not in the current log entry.
     pub fn apply(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
         let at = command.map_or_else(Location::default, |it| it.operation.locate_key());
         self.apply_at(place, command, at)
     }
 
-    /// Refuses a command that [`apply`](Self::apply) would execute: a call with an error, any other as
-    /// [`Status::Aborted`]. The session remembers that, so no copy of it is executed. All replicas must skip the same.
+    /// Rejects a command that [`apply`](Self::apply) would execute: a Redis call with an error reply, any other with
+    /// [`Status::Aborted`]. The rejection is cached, so no retry runs. All replicas must skip the same commands.
     ///
     /// # Panics
-    /// If `place` is not in the entry that was begun.
+    /// If `place` is not in the current log entry.
     #[cold]
     pub fn skip(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
         assert!(place.index == self.log_index, "{place:?} skipped in entry {}", self.log_index);
@@ -246,7 +241,7 @@ impl<'a> Batch<'a> {
     fn execute(&mut self, log_position: Position, command: &Command<'_>, at: Location) -> Answer {
         let is_call = matches!(command.operation, Operation::Call { .. });
         self.defers_later_commands |= is_call && !self.has_reply_capacity();
-        let noted = self.state.tables.changes_mut().map_or(0, |changes| changes.position());
+        let noted = self.state.tables.key_changes_mut().map_or(0, |changes| changes.position());
         self.is_blocked = self.is_blocked && (self.depends_on_previous)(log_position)
             || !self.locked_slots.is_empty() && self.would_overtake_blocked(log_position, command);
         let (outcome, reply) = match command.operation {
@@ -262,9 +257,10 @@ impl<'a> Batch<'a> {
                 ((Status::Ok, 0), Some(reply))
             }
             Operation::Call { slot, call } => {
-                let origin = Origin { group: self.group, log_position };
-                let bounds = Bounds { origin, limits: self.limits, room: self.memory_budget() };
-                let Self { state, staging_owner, string_bytes_max, buffer, .. } = self;
+                let log_origin = LogOrigin { group: self.group, log_position };
+                let bounds =
+                    CallContext { log_origin, limits: self.limits, budget: self.memory_budget() };
+                let Self { state, staging_owner, string_bytes_max, reply_buffer, .. } = self;
                 match entry::execute(
                     state,
                     slot,
@@ -272,9 +268,11 @@ impl<'a> Batch<'a> {
                     *string_bytes_max,
                     call,
                     bounds,
-                    buffer,
+                    reply_buffer,
                 ) {
-                    Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
+                    Ok(Status::Ok) => {
+                        ((Status::Ok, 0), Some(ReplyBytes::from(&self.reply_buffer[..])))
+                    }
                     Ok(Status::WindowExceeded) => {
                         self.defers_later_commands = true;
                         ((Status::WindowExceeded, sources::MISSING), None)
@@ -287,8 +285,8 @@ impl<'a> Batch<'a> {
                 }
             }
             ref operation
-                if self.state.tables.bytes() + 2 * operation.size() as u64
-                    <= self.safe_table_bytes =>
+                if self.state.tables.memory() + 2 * operation.size() as u64
+                    <= self.unchecked_bytes_max =>
             {
                 (execute_at(&mut self.state.tables, operation, at), None)
             }
@@ -298,16 +296,19 @@ impl<'a> Batch<'a> {
             outcome.0 == Status::WrongSlot || reply.as_deref() == Some(FOREIGN_KEY_ANSWER);
         let looked_up = if is_call { self.state.lookups.take().to_packed_i64() } else { 0 };
         let (Position { index, position }, (status, number)) = (log_position, outcome);
-        if let Some(changes) = self.state.tables.changes_mut() {
+        if let Some(changes) = self.state.tables.key_changes_mut() {
             changes.attribute_to_command((self.group, index, position), noted);
         }
-        if self.rules.removes_due_keys_per_command() && !is_planted(PlantedBug::DueKeysPileUp) {
+        if self.version_rules.removes_due_keys_per_command()
+            && !is_planted(PlantedBug::DueKeysPileUp)
+        {
             self.state.tables.remove_expired(EXPIRED_KEYS_PER_COMMAND);
         }
         let result = SavedResult { number, index, position, status };
         self.cache(command.sequence, result, reply.as_ref());
         // The lookup counts and the locks to wait for are reported once, and not cached in the session.
-        let reply = if outcome == LOCKED { self.locks_to_await(&[*command]) } else { reply };
+        let reply =
+            if outcome == LOCKED_OUTCOME { self.locks_to_await(&[*command]) } else { reply };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
     }
 
@@ -325,10 +326,10 @@ impl<'a> Batch<'a> {
     fn fits_limits(&self, call: &[u8]) -> bool {
         let (tables, growth) = (&self.state.tables, 2 * call.len() as u64);
         let fits_data =
-            |limit: DataLimit| growth + 2 * GROWTH_MAX <= limit.growth_bytes_max(tables);
-        self.rules.undoes_calls()
+            |limit: DataLimit| growth + 2 * ESTIMATE_STEP_MAX <= limit.growth_bytes_max(tables);
+        self.version_rules.undoes_calls()
             && self.limits.work_max >= direct::FAST_PATH_WORK_MAX
-            && tables.bytes() + self.reply_bytes as u64 + growth <= self.safe_table_bytes
+            && tables.memory() + self.reply_bytes as u64 + growth <= self.unchecked_bytes_max
             && self.memory_limits.data_limit.is_none_or(fits_data)
     }
 
@@ -345,11 +346,11 @@ impl<'a> Batch<'a> {
     #[cold]
     pub(super) fn locks_to_await(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
         let (tables, first) =
-            (&self.state.tables, commands.first().filter(|_| self.rules.locks_keys())?);
+            (&self.state.tables, commands.first().filter(|_| self.version_rules.locks_keys())?);
         self.locked_slots.insert(first.operation.slot());
         let wanted = match first.operation {
             _ if !self.has_reply_capacity() => return None,
-            Operation::Call { .. } => std::mem::take(&mut self.buffer),
+            Operation::Call { .. } => std::mem::take(&mut self.reply_buffer),
             _ => WantedKeys::for_keys(
                 tables,
                 commands.iter().map(|it| it.operation.key()),
@@ -372,7 +373,7 @@ impl<'a> Batch<'a> {
     /// Commits the journal of native commands if they fit `room`. Otherwise rolls back and returns their failure.
     pub(super) fn commit_if_within_budget(&mut self, room: Budget) -> Result<(), Outcome> {
         let tables = &mut self.state.tables;
-        if let Err(shortage) = room.check_data(tables).and(room.check(tables.bytes(), true)) {
+        if let Err(shortage) = room.check_data(tables).and(room.check(tables.memory(), true)) {
             tables.undo();
             return Err(self.reject_for_memory(shortage));
         }
@@ -380,13 +381,12 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Returns the memory budget of the next command.
     pub(super) fn memory_budget(&self) -> Budget {
         let (before, others) =
-            (self.state.tables.bytes(), self.overhead_bytes + self.reply_bytes as u64);
-        let mut room = Budget::new(self.memory_limits.allowance, self.limits, before, others);
+            (self.state.tables.memory(), self.overhead_bytes + self.reply_bytes as u64);
+        let mut room = Budget::new(self.memory_limits.size_limit, self.limits, before, others);
         room.is_final_attempt =
-            self.memory_limits.allowance.is_hard && self.rules.drains_when_full();
+            self.memory_limits.size_limit.is_hard && self.version_rules.drains_when_full();
         if let Some(limit) = self.memory_limits.data_limit {
             room.set_data_limit(limit, &self.state.tables);
         }
@@ -394,7 +394,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Records that a command was rolled back for lack of memory, and returns its outcome.
-    fn reject_for_memory(&mut self, shortage: Shortage) -> Outcome {
+    fn reject_for_memory(&mut self, shortage: NoMemory) -> Outcome {
         self.defers_later_commands = !self.memory_limits.record_shortage(shortage);
         if self.defers_later_commands {
             self.state.tables.protect_call_keys();

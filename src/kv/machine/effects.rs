@@ -15,7 +15,7 @@ impl Machine {
     /// bit with the ASCII code of its letter in `notify-keyspace-events`.
     #[inline]
     pub fn record_events(&mut self, classes: Option<u128>) {
-        self.tables_mut().recorder_mut().set_classes(classes);
+        self.tables_mut().events_mut().set_classes(classes);
     }
 
     /// Takes the events that were recorded since the last call, in order.
@@ -23,7 +23,7 @@ impl Machine {
     pub fn take_events(&mut self) -> Vec<Event> {
         let mut events = std::mem::take(&mut self.pending_effects.events);
         if !self.is_suspended() {
-            events.extend(self.tables_mut().recorder_mut().take_events());
+            events.extend(self.tables_mut().events_mut().take_events());
         }
         events
     }
@@ -38,7 +38,7 @@ impl Machine {
         served
     }
 
-    /// Takes the hits and misses of calls since this was last asked.
+    /// Returns and resets the keyspace hit and miss counts.
     pub fn take_lookup_counts(&self) -> LookupCounts {
         self.state().lookups.take()
     }
@@ -84,7 +84,8 @@ impl Machine {
     /// Takes the key changes tracked since the last call.
     pub fn take_changes(&mut self) -> Vec<Change> {
         let mut all = std::mem::take(&mut self.pending_effects.changes);
-        let changes = self.content.as_mut().and_then(|content| content.state.tables.changes_mut());
+        let changes =
+            self.content.as_mut().and_then(|content| content.state.tables.key_changes_mut());
         all.extend(changes.map(KeyChangeLog::take).unwrap_or_default());
         all
     }

@@ -30,7 +30,7 @@ pub struct Victims {
 }
 
 impl Machine {
-    /// Returns the part of [`Self::freed_bytes`] that is clients' keys and values in served slots. The rest is working memory.
+    /// Returns the part of [`Self::bytes`] used by clients' keys and values in served slots, excluding working memory.
     pub fn data_size(&self) -> DataSize {
         self.summary.as_ref().map_or_else(|| self.tables().data_size(), |summary| summary.data_size)
     }
@@ -42,7 +42,7 @@ impl Machine {
             .map_or_else(|| self.tables().recomputed_data_size(), |it| it.data_size)
     }
 
-    /// Bounds the data in the rest of the current entry. Before cluster version 6 this has no effect.
+    /// Sets the group's share of `maxmemory` for the rest of the log entry. Has no effect before cluster version 6.
     pub fn set_data_limit(&mut self, limit: DataLimit) {
         if self.rules().separates_working_memory() {
             let [all, served] = [self.tables().total_data(), self.data_size()];
@@ -55,7 +55,7 @@ impl Machine {
 
     /// Takes the smallest number of bytes by which a command has exceeded `maxmemory` since the last call, if any did.
     pub const fn take_excess_data_bytes(&mut self) -> Option<u64> {
-        self.budget.data_excess.take()
+        self.budget.data_excess_bytes.take()
     }
 
     /// Returns the bytes that prepared transactions will remove. Their additions in other groups may already be counted.
@@ -73,7 +73,7 @@ impl Machine {
     /// while the machine is suspended.
     #[inline]
     pub fn set_eviction(&mut self, rule: Option<(Eviction, Term)>, now: impl FnOnce() -> WallTime) {
-        if self.tables_unless_suspended().is_some_and(|tables| tables.eviction() != rule) {
+        if self.tables_unless_suspended().is_some_and(|tables| tables.eviction_config() != rule) {
             self.tables_mut().set_eviction(rule, now().0 / 1_000);
         }
     }

@@ -19,7 +19,7 @@ use sunstar_base::{
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
-    BATCH, HasTables, Intent, LogContext, Ownership, SlotState, SlotTables, prefetch_calls,
+    Access, BATCH, HasTables, LogContext, Ownership, SlotState, SlotTables, prefetch_calls,
     prefetch_keys,
 };
 use sunstar_store::table::{Entry, Location, Name};
@@ -29,14 +29,14 @@ use self::summary::{MachineSummary, PendingEffects, SizeCounts};
 use crate::api::allowance::{Budget, EntryMemoryLimits, MemoryNeed, SizeLimit};
 use crate::api::command::{Position, SessionError, Status, WrongSlot, locate_call_key};
 use crate::api::limits::Limits;
-use crate::calls::keyspace::Origin;
+use crate::calls::keyspace::LogOrigin;
 use crate::commands::cross::traces::collect;
 use crate::commands::entry;
 use crate::locks::conflicts::is_unlocked;
 use crate::locks::invariants;
 use crate::locks::queue::WantedKeys;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::applied::Applied;
+use crate::state::applied::AppliedEntry;
 use crate::state::metadata::Metadata;
 use crate::state::session::{SessionView, Sessions};
 use crate::state::waiters::{Waiter, record_name};
@@ -64,22 +64,21 @@ const ORDINAL_BITS: u32 = 16;
 pub struct Machine {
     group: GroupId,
     /// The index, term and time of the last log entry begun.
-    applied: Applied,
+    applied: AppliedEntry,
     /// The last fully applied log entry, which precedes `applied`, and the state hash after it.
-    last_completed_entry: (Applied, u64),
+    last_completed_entry: (AppliedEntry, u64),
     /// The keys and sessions. `None` while a suspended task owns them; a cached summary exists exactly during that time.
-    content: Option<Box<Content>>,
+    content: Option<Box<Dataset>>,
     summary: Option<MachineSummary>,
     pending_effects: PendingEffects,
     limits: Limits,
     /// Opaque replicated bytes that belong to the state machine's host.
     metadata: Metadata,
-    /// The memory limits of the current log entry.
     budget: EntryMemoryLimits,
 }
 
 /// The keys and sessions, which calls read and change.
-struct Content {
+struct Dataset {
     sessions: Sessions,
     state: State,
 }
@@ -96,21 +95,22 @@ impl Machine {
 
     /// Like [`Self::new`], with the rules of `version`.
     pub fn with_version(version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
-        let (applied, sessions) = (Applied { version, ..Applied::default() }, Sessions::default());
+        let (applied, sessions) =
+            (AppliedEntry { version, ..AppliedEntry::default() }, Sessions::default());
         let state = State::new(served);
         Self::from_parts(group, applied, sessions, state, Metadata::default())
     }
 
     pub(crate) fn from_parts(
         group: GroupId,
-        applied: Applied,
+        applied: AppliedEntry,
         sessions: Sessions,
         mut state: State,
         metadata: Metadata,
     ) -> Self {
         state.tables.set_log_context(applied.entry_context(group));
         state.tables.record_bulk_removal();
-        let content = Some(Box::new(Content { sessions, state }));
+        let content = Some(Box::new(Dataset { sessions, state }));
         let (last_completed_entry, summary, pending_effects, limits, budget) = Default::default();
         Self {
             group,
@@ -127,7 +127,7 @@ impl Machine {
 
     /// Returns the tables and sessions, so that the caller can free them incrementally.
     pub(crate) fn into_parts(self) -> (SlotTables, Sessions) {
-        let Content { sessions, state: State { tables, .. } } = *self.content.expect(SUSPENDED);
+        let Dataset { sessions, state: State { tables, .. } } = *self.content.expect(SUSPENDED);
         (tables, sessions)
     }
 
@@ -161,8 +161,8 @@ impl Machine {
         let timestamp = timestamp.max(applied.timestamp);
         let clock = timestamp.max(applied.clock);
         self.last_completed_entry = (applied, self.state_hash());
-        self.applied = Applied { index, term, timestamp, clock, ..applied };
-        (self.budget.allowance, self.budget.data_limit) = (SizeLimit::UNLIMITED, None);
+        self.applied = AppliedEntry { index, term, timestamp, clock, ..applied };
+        (self.budget.size_limit, self.budget.data_limit) = (SizeLimit::UNLIMITED, None);
         self.tables().protect_written_keys();
         self.state_mut().wakeups.clear();
         self.state_mut().paused_wait_queues.clear();
@@ -237,9 +237,8 @@ impl Machine {
         self.sync_table_context();
     }
 
-    /// Returns when the next key expires, in log time of milliseconds since the Unix epoch. Any entry after that
-    /// removes the key, with at most some hundreds of others. Expired keys that stay in memory are invisible from that
-    /// entry on.
+    /// Returns the earliest key expiry, as log time in Unix milliseconds. Each later log entry removes up to a few
+    /// hundred expired keys, and makes the remaining expired keys invisible.
     pub fn next_expiry(&self) -> Option<u64> {
         self.tables_unless_suspended()?.next_expiry()
     }
@@ -283,11 +282,11 @@ impl Machine {
         self.content_mut().sessions.close(session);
     }
 
-    /// Ends the lease of the waiter `id`, whose client may be gone. To be called within an entry.
+    /// Ends the lease of the blocked client `id`, which may have disconnected. Call only while applying a log entry.
     pub fn suspend_waiter(&mut self, slot: Slot, id: &[u8]) {
         let (tables, name) = (self.tables_mut(), record_name(id));
         if let Some(waiter) = Waiter::find(tables, slot, &name).filter(|_| tables.owns(slot)) {
-            let record = Waiter { lease: 0, ..waiter }.encode();
+            let record = Waiter { lease_end: 0, ..waiter }.encode();
             tables.live_cursor(slot, Name::of_record(&name)).put_keep_ttl(&record);
         }
     }
@@ -295,7 +294,7 @@ impl Machine {
     /// Sets the memory limit for the rest of the current log entry. Has no effect before cluster version 4.
     pub const fn set_limit(&mut self, allowance: SizeLimit) {
         if self.rules().has_allowances() {
-            self.budget.allowance = allowance;
+            self.budget.size_limit = allowance;
         }
     }
 
@@ -309,9 +308,9 @@ impl Machine {
     pub fn set_read_memory_limit(&mut self, bytes: u64, reply_bytes: u64) {
         let State { tables, read_budget, read_reply_bytes_max, .. } = self.state_mut();
         let allowance =
-            SizeLimit { bytes_max: tables.bytes().saturating_add(bytes), is_hard: true };
-        *read_budget = Budget::new(allowance, &Limits::STANDARD, tables.bytes(), 0);
-        *read_reply_bytes_max = tables.bytes().saturating_add(reply_bytes);
+            SizeLimit { bytes_max: tables.memory().saturating_add(bytes), is_hard: true };
+        *read_budget = Budget::new(allowance, &Limits::STANDARD, tables.memory(), 0);
+        *read_reply_bytes_max = tables.memory().saturating_add(reply_bytes);
     }
 
     /// Divides the memory for reads that unpack streams evenly among the node's `groups` non-empty groups.
@@ -321,13 +320,13 @@ impl Machine {
 
     /// Takes the largest memory requirement of the commands deferred or rejected for memory since the last call.
     pub const fn take_memory_need(&mut self) -> Option<MemoryNeed> {
-        self.budget.max_need.take()
+        self.budget.largest_memory_need.take()
     }
 
     /// Replaces the host's opaque replicated metadata, and hashes all of it.
     ///
     /// # Panics
-    /// If there are more than [`ANNEX_MAX`](sunstar_base::limits::ANNEX_MAX): a bug of the caller's.
+    /// If the metadata's size exceeds [`ANNEX_MAX`](sunstar_base::limits::ANNEX_MAX): a bug of the caller's.
     pub fn set_host_metadata(&mut self, metadata: Bytes) {
         self.metadata = Metadata::new(metadata);
     }
@@ -343,9 +342,9 @@ impl Machine {
     /// If the read saw a key that has expired at `now` but not yet by the log. Only the log can expire a key, so the
     /// read must be retried once [`clock`](Self::clock) reaches the returned time.
     pub fn read_at_time<T>(&self, now: WallTime, read: impl FnOnce() -> T) -> Result<T, WallTime> {
-        self.tables().begin_reading(now.0 / 1_000);
+        self.tables().set_read_clock(now.0 / 1_000);
         let answer = read();
-        let due_ms = self.tables().end_reading();
+        let due_ms = self.tables().reset_read_clock();
         if due_ms == 0 { Ok(answer) } else { Err(WallTime(due_ms.saturating_mul(1_000))) }
     }
 
@@ -354,7 +353,7 @@ impl Machine {
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the key's slot.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongSlot> {
-        Ok(self.get_at(Location::of_key(key), key)?.and_then(|entry| entry.text()?.short()))
+        Ok(self.get_at(Location::of_key(key), key)?.and_then(|entry| entry.text()?.as_short()))
     }
 
     fn get_at(&self, at: Location, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
@@ -384,14 +383,14 @@ impl Machine {
             let count =
                 places.map(|((next, at), key)| (*next, *at) = (key, Location::of_key(key))).count();
             if count > 1 {
-                prefetch_keys(self.tables(), &located[..count], Intent::Read);
+                prefetch_keys(self.tables(), &located[..count], Access::Read);
             }
             for (key, at) in next[..count].iter().zip(&located) {
                 tell(match self.get_at(*at, key) {
                     Ok(Some(entry)) => entry
                         .text()
                         .ok_or(Status::WrongType)
-                        .and_then(|text| text.short().ok_or(Status::ValueTooLarge)),
+                        .and_then(|text| text.as_short().ok_or(Status::ValueTooLarge)),
                     Ok(None) => Err(Status::NotFound),
                     Err(WrongSlot) => Err(Status::WrongSlot),
                 });
@@ -409,7 +408,7 @@ impl Machine {
         let count = places
             .map(|((at, next), (slot, call))| (*at, *next) = (locate_call_key(slot, call), call))
             .count();
-        prefetch_calls(self.tables(), &located[..count], Intent::Read, &|at| next[at]);
+        prefetch_calls(self.tables(), &located[..count], Access::Read, &|at| next[at]);
         count
     }
 
@@ -432,8 +431,8 @@ impl Machine {
             return (Status::WrongSlot, Vec::new());
         }
         let log_position = Position { index: self.applied.index, position: 0 };
-        let origin = Origin { group: self.group, log_position };
-        entry::read(self.state(), slot, owner, call, origin, &self.limits)
+        let origin = LogOrigin { group: self.group, log_position };
+        entry::execute_read(self.state(), slot, owner, call, origin, &self.limits)
     }
 
     /// Encodes the locks that a client must wait for after [`Self::get_all`] found `key` locked.
@@ -446,10 +445,10 @@ impl Machine {
         WantedKeys::for_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
     }
 
-    /// The prepared slots and decisions of transactions across groups; none while the machine is suspended.
+    /// Returns the prepare and decision records of cross-group transactions; none while the machine is suspended.
     #[doc(hidden)]
     pub fn open_txns(&self) -> impl Iterator<Item = Unfinished> {
-        self.tables_unless_suspended().into_iter().flat_map(transactions::unfinished)
+        self.tables_unless_suspended().into_iter().flat_map(transactions::unfinished_txns)
     }
 
     /// The unfinished transactions, encoded for the reconciliation after a lost majority (`txn::traces`).
@@ -479,12 +478,12 @@ impl Machine {
     }
 
     #[inline]
-    const fn content(&self) -> &Content {
+    const fn content(&self) -> &Dataset {
         self.content.as_ref().expect(SUSPENDED)
     }
 
     #[inline]
-    const fn content_mut(&mut self) -> &mut Content {
+    const fn content_mut(&mut self) -> &mut Dataset {
         self.content.as_mut().expect(SUSPENDED)
     }
 
@@ -516,7 +515,7 @@ impl Machine {
         &self.metadata
     }
 
-    pub(crate) const fn last_applied(&self) -> Applied {
+    pub(crate) const fn last_applied(&self) -> AppliedEntry {
         self.applied
     }
 
@@ -535,23 +534,23 @@ impl Machine {
         if let Some(summary) = &self.summary {
             return summary.counts;
         }
-        let Content { sessions, state: State { tables, .. } } = self.content();
+        let Dataset { sessions, state: State { tables, .. } } = self.content();
         SizeCounts {
-            keys: tables.entry_count() - tables.record_count(),
+            key_count: tables.entry_count() - tables.record_count(),
             expiring_keys: tables.expiring_keys(),
-            internal_records: tables.record_count() - tables.markers(),
-            bytes: tables.bytes() + sessions.bytes() + self.host_metadata().len() as u64,
-            sessions: sessions.len(),
+            internal_records: tables.record_count() - tables.marker_count(),
+            bytes: tables.memory() + sessions.bytes() + self.host_metadata().len() as u64,
+            session_count: sessions.len(),
         }
     }
 
     /// Returns how many keys are in memory, including those of frozen and arriving slots, and expired ones that are not
     /// removed yet.
-    pub fn keys(&self) -> u64 {
-        self.size_counts().keys
+    pub fn key_count(&self) -> u64 {
+        self.size_counts().key_count
     }
 
-    /// Returns how many of [`Self::keys`] have an expiry.
+    /// Returns how many of [`Self::key_count`] have an expiry.
     pub fn expiring_key_count(&self) -> u64 {
         self.size_counts().expiring_keys
     }
@@ -569,7 +568,7 @@ impl Machine {
     }
 
     /// Returns how many records of `ONCE` replies there are: one for each session and slot.
-    pub fn records(&self) -> u64 {
+    pub fn once_count(&self) -> u64 {
         self.size_counts().internal_records
     }
 
@@ -582,7 +581,7 @@ impl Machine {
 
     /// Returns how many sessions are open.
     pub fn session_count(&self) -> usize {
-        self.size_counts().sessions
+        self.size_counts().session_count
     }
 
     /// Returns the open sessions, by id.
@@ -595,11 +594,10 @@ impl Machine {
         self.slot_ownership().served_count()
     }
 
-    /// Returns a hash of slots, keys, values, sessions with their remembered results, the metadata, and the applied
-    /// entry: equal on all replicas that have applied the same entries. Kept up to date with every change, at the cost
-    /// of what the change touches.
+    /// Returns a hash of the slots, keys, values, sessions, cached results, metadata and last applied entry. It is
+    /// equal on replicas that have applied the same entries, and is maintained incrementally.
     pub fn state_hash(&self) -> u64 {
-        self.hash_with(|Content { sessions, state: State { tables, sources, .. } }| {
+        self.hash_with(|Dataset { sessions, state: State { tables, sources, .. } }| {
             let slots = [tables.ownership().hash(), tables.offsets().hash(), sources.hash()];
             ([tables.content_hash(), sessions.content_hash(), self.metadata.hash()], slots)
         })
@@ -608,7 +606,7 @@ impl Machine {
     /// Recomputes the state hash from all content. It differs from [`Self::state_hash`] only after memory corruption or
     /// a bug. A suspended machine returns the cached hash.
     pub fn recomputed_state_hash(&self) -> u64 {
-        self.hash_with(|Content { sessions, state: State { tables, sources, .. } }| {
+        self.hash_with(|Dataset { sessions, state: State { tables, sources, .. } }| {
             let (ownership, offsets) = (tables.ownership(), tables.offsets());
             let slots =
                 [ownership.recomputed_hash(), offsets.recomputed_hash(), sources.recomputed_hash()];
@@ -620,13 +618,13 @@ impl Machine {
 
     /// Computes the state hash. `parts` returns the hashes of the keys, sessions and metadata, then those of the slot
     /// states, clock offsets and script sources.
-    fn hash_with(&self, parts: impl FnOnce(&Content) -> ([u64; 3], [u64; 3])) -> u64 {
+    fn hash_with(&self, parts: impl FnOnce(&Dataset) -> ([u64; 3], [u64; 3])) -> u64 {
         if let Some(summary) = &self.summary {
             return summary.state_hash;
         }
         let ([keys, sessions, metadata], slots) = parts(self.content());
         let parts = [keys, sessions, slots.into_iter().fold(0, u64::wrapping_add), metadata];
-        let Applied { index, term, timestamp, clock, version, wall_offset } = self.applied;
+        let AppliedEntry { index, term, timestamp, clock, version, wall_offset } = self.applied;
         let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
         let counts = [self.tables().entry_count(), self.session_count() as u64];
         let mut seed = content_hash::of_words(content_hash::of_words(0, &place), &counts);

@@ -27,10 +27,10 @@ impl Machine {
 
     /// Returns the slots that are served.
     pub fn served_slots(&self) -> &SlotSet {
-        self.slot_ownership().served()
+        self.slot_ownership().served_slots()
     }
 
-    /// Returns how many slots are in which state.
+    /// Returns the number of slots in each ownership state.
     pub fn slot_counts(&self) -> SlotCounts {
         self.slot_ownership().counts()
     }
@@ -55,18 +55,18 @@ impl Machine {
         set_time(piece, self.slot_time(slot, now.max(self.clock())));
     }
 
-    /// Serves a slot that no group ever had: it begins empty. A slot that is served stays so.
+    /// Starts serving a new, empty slot that no group has ever owned. Does nothing if the slot is already served.
     ///
-    /// The caller must know that the slot had no owner, and call this only for the log entry that records that: a slot
-    /// that was dropped is not remembered here, and one that is served by another group by now would have two owners.
+    /// Call this only for the log entry that records that the slot had no owner. The machine does not track dropped
+    /// slots, so a slot that has migrated away would otherwise get two owners.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if the slot is frozen or arriving.
+    /// [`SlotError::WrongState`] if the slot is frozen or being imported.
     pub fn create_slot(&mut self, slot: Slot) -> Result<(), SlotError> {
         match self.slot_state(slot) {
             SlotState::Served => Ok(()),
             SlotState::Absent => {
-                self.set_slot(slot, SlotState::Served);
+                self.set_slot_state(slot, SlotState::Served);
                 Ok(())
             }
             state => Err(SlotError::WrongState { slot, state }),
@@ -76,7 +76,7 @@ impl Machine {
     /// Begins importing a slot, and returns the log index that identifies the import. An import in progress keeps its ID.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if the slot is here.
+    /// [`SlotError::WrongState`] if the slot is served or frozen.
     pub fn begin_import(&mut self, slot: Slot) -> Result<Index, SlotError> {
         match self.slot_state(slot) {
             SlotState::Absent => Ok(self.start_new_import(slot)),
@@ -108,15 +108,17 @@ impl Machine {
         if header.sequence < arrival.next {
             return Ok(arrival);
         }
-        self.check_order(&header, &arrival)?;
+        self.check_chunk_order(&header, &arrival)?;
         // The source group already runs the chunk's cluster version, so every node supports it.
         if piece.min_cluster_version() > self.version() {
             self.raise_version(piece.min_cluster_version());
         }
         for change in piece.changes() {
             match change {
-                Change::Put { name, meta, form, value } => {
-                    self.tables_mut().raw_cursor(header.slot, name).load_encoded(form, value, meta);
+                Change::Put { name, meta, format, value } => {
+                    self.tables_mut()
+                        .raw_cursor(header.slot, name)
+                        .load_encoded(format, value, meta);
                 }
                 Change::Remove { name } => {
                     self.tables_mut().raw_cursor(header.slot, name).remove();
@@ -126,15 +128,15 @@ impl Machine {
         self.advance_slot_time(&header);
         let Header { is_last: round_done, is_final, new_hash: hash, .. } = header;
         let arrival = Import { next: arrival.next + 1, hash, is_final, round_done, ..arrival };
-        self.set_slot(header.slot, SlotState::Arriving(arrival));
+        self.set_slot_state(header.slot, SlotState::Arriving(arrival));
         Ok(arrival)
     }
 
-    /// Serves a slot that has arrived. A slot that is served stays so.
+    /// Starts serving a fully imported slot. Does nothing if the slot is already served.
     ///
     /// # Errors
-    /// [`SlotError::MigrationIncomplete`] if chunks are missing, [`SlotError::WrongContent`] if the content differs from the
-    /// source's; [`SlotError::StaleMigration`] and [`SlotError::WrongState`] if there is no such arrival.
+    /// [`SlotError::MigrationIncomplete`] if chunks are missing, [`SlotError::WrongContent`] if the content differs
+    /// from the source's; [`SlotError::StaleMigration`] or [`SlotError::WrongState`] if no import has the ID `arrival`.
     pub fn serve_slot(&mut self, slot: Slot, arrival: Index) -> Result<(), SlotError> {
         if self.slot_state(slot) == SlotState::Served {
             return Ok(());
@@ -147,14 +149,14 @@ impl Machine {
         if is_planted(PlantedBug::OnceLeftBehind) {
             self.tables_mut().remove_internal_records(slot);
         }
-        self.set_slot(slot, SlotState::Served);
+        self.set_slot_state(slot, SlotState::Served);
         Ok(())
     }
 
-    /// Stops serving a slot, and returns the index that names the freeze. A slot that is frozen stays so.
+    /// Freezes a slot for migration, and returns the log index that identifies the freeze. Idempotent.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if the slot is not here, or not yet.
+    /// [`SlotError::WrongState`] if the slot is absent or being imported, or if locks prevent the freeze.
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
         let tables = self.tables();
         let is_in_range = tables.locked_range(slot..=slot).is_some();
@@ -174,33 +176,33 @@ impl Machine {
                 Err(SlotError::WrongState { slot, state })
             }
             SlotState::Served => Ok(self.freeze(slot)),
-            SlotState::Frozen { index } => Ok(index),
+            SlotState::Frozen { log_index } => Ok(log_index),
             state => Err(SlotError::WrongState { slot, state }),
         }
     }
 
     fn freeze(&mut self, slot: Slot) -> Index {
-        let index = self.applied().0;
+        let log_index = self.applied().0;
         queue::dequeue_migration(self.tables_mut(), slot);
         // This group will not see the slot's further changes, so caching clients must drop their keys.
-        if let Some(changes) = self.tables_mut().changes_mut() {
+        if let Some(changes) = self.tables_mut().key_changes_mut() {
             changes.invalidate_all();
         }
-        self.set_slot(slot, SlotState::Frozen { index });
-        index
+        self.set_slot_state(slot, SlotState::Frozen { log_index });
+        log_index
     }
 
-    /// Serves a frozen slot again. The caller must know that the receiving group has refused this freeze for good.
+    /// Resumes serving a frozen slot. The destination group must have permanently rejected this migration.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if the slot is not frozen, [`SlotError::StaleMigration`] if the freeze has another name.
+    /// [`SlotError::WrongState`] if the slot is not frozen, [`SlotError::StaleMigration`] if its freeze ID is not `named`.
     pub fn thaw_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
         match self.slot_state(slot) {
-            SlotState::Frozen { index: since } if since == named => {
-                self.set_slot(slot, SlotState::Served);
+            SlotState::Frozen { log_index: since } if since == named => {
+                self.set_slot_state(slot, SlotState::Served);
                 Ok(())
             }
-            SlotState::Frozen { index: since } => {
+            SlotState::Frozen { log_index: since } => {
                 Err(SlotError::StaleMigration { slot, named, since })
             }
             state => Err(SlotError::WrongState { slot, state }),
@@ -209,16 +211,15 @@ impl Machine {
 
     /// Drops a frozen or importing slot whose migration has the ID `named`. Does nothing if the slot is absent.
     ///
-    /// Takes little time however many keys there are: [`Self::reclaim`] gives their memory back.
+    /// Takes little time however many keys there are: [`Self::free_dropped_keys`] gives their memory back.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if the slot is served, [`SlotError::StaleMigration`] if it has another name.
+    /// [`SlotError::WrongState`] if the slot is served, [`SlotError::StaleMigration`] if the ID differs.
     pub fn drop_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
         let since = match self.slot_state(slot) {
             SlotState::Absent => return Ok(()),
-            SlotState::Frozen { index: since } | SlotState::Arriving(Import { id: since, .. }) => {
-                since
-            }
+            SlotState::Frozen { log_index: since }
+            | SlotState::Arriving(Import { id: since, .. }) => since,
             state @ SlotState::Served => return Err(SlotError::WrongState { slot, state }),
         };
         if since != named {
@@ -226,7 +227,7 @@ impl Machine {
         }
         self.tables_mut().clear(slot);
         self.tables_mut().set_clock_offset(slot, 0);
-        self.set_slot(slot, SlotState::Absent);
+        self.set_slot_state(slot, SlotState::Absent);
         Ok(())
     }
 
@@ -244,13 +245,13 @@ impl Machine {
             // An incomplete transfer round may contain a partial collection.
             self.discard_slot(slot);
         }
-        self.set_slot(slot, SlotState::Served);
+        self.set_slot_state(slot, SlotState::Served);
         // Remove imported multi-slot prepare records. They are stale: the other slots in this group already have their
         // writes.
         let is_copied = |it: &&Lock| is_arriving && it.home_slot == slot && it.spans_slots();
         let copied = self.tables().locks_on(slot).filter(is_copied);
         for name in copied.map(|it| it.name.clone()).collect::<Vec<_>>() {
-            leases::remove(self.tables_mut(), slot, &name);
+            leases::remove_lock(self.tables_mut(), slot, &name);
         }
     }
 
@@ -259,7 +260,7 @@ impl Machine {
         let name = match self.slot_state(slot) {
             SlotState::Absent => return,
             SlotState::Arriving(arrival) => arrival.id,
-            SlotState::Frozen { index } => index,
+            SlotState::Frozen { log_index } => log_index,
             SlotState::Served => self.freeze(slot),
         };
         self.drop_slot(slot, name).expect("it has that name");
@@ -269,7 +270,7 @@ impl Machine {
     /// Call it between event-loop turns.
     ///
     /// The keys are no longer part of the state, and [`Self::bytes`] does not count them.
-    pub fn reclaim(&mut self, keys_max: usize) -> bool {
+    pub fn free_dropped_keys(&mut self, keys_max: usize) -> bool {
         !self.is_suspended() && self.tables_mut().reclaim(keys_max)
     }
 
@@ -285,18 +286,18 @@ impl Machine {
     }
 
     /// Advances an importing slot's time to at least a chunk's timestamp, so that expired keys stay expired.
-    fn advance_slot_time(&mut self, &Header { slot, sequence, time, .. }: &Header) {
+    fn advance_slot_time(&mut self, &Header { slot, sequence, slot_time, .. }: &Header) {
         if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
-            return self.advance_clock(time);
+            return self.advance_clock(slot_time);
         }
-        let offset = ClockOffsets::estimate(time.0 / 1_000, self.clock().0 / 1_000);
+        let offset = ClockOffsets::estimate_offset(slot_time.0 / 1_000, self.clock().0 / 1_000);
         let known = if sequence == 0 { offset } else { self.tables().offsets().get(slot) };
         self.tables_mut().set_clock_offset(slot, offset.max(known));
     }
 
     fn start_new_import(&mut self, slot: Slot) -> Index {
         let since = self.applied().0;
-        self.set_slot(slot, SlotState::Arriving(Import::new(since)));
+        self.set_slot_state(slot, SlotState::Arriving(Import::new(since)));
         since
     }
 
@@ -312,7 +313,7 @@ impl Machine {
     }
 
     /// Fails unless a chunk is the next one that the import expects.
-    fn check_order(&self, header: &Header, arrival: &Import) -> Result<(), SlotError> {
+    fn check_chunk_order(&self, header: &Header, arrival: &Import) -> Result<(), SlotError> {
         let Header { slot, sequence: number, old_hash, new_hash, is_final, .. } = *header;
         if number > arrival.next {
             return Err(SlotError::TooEarly { slot, expected: arrival.next, found: number });
@@ -336,7 +337,7 @@ impl Machine {
         }
     }
 
-    fn set_slot(&mut self, slot: Slot, state: SlotState) {
+    fn set_slot_state(&mut self, slot: Slot, state: SlotState) {
         self.tables_mut().ownership_mut().set(slot, state);
     }
 }

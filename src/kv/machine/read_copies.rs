@@ -15,7 +15,7 @@ impl Machine {
         })
     }
 
-    /// About how much memory the scratch copies take beside the keys.
+    /// Estimates the extra memory used by the temporary key copies kept for gateways' trial runs.
     #[doc(hidden)]
     pub fn scratch_bytes(&self) -> u64 {
         self.content.as_ref().map_or(0, |it| it.state.key_copies.borrow().bytes())

@@ -1,7 +1,7 @@
 //! The sizes of slots and keys, for operators. A machine that is suspended reports none.
 
 use sunstar_base::Slot;
-use sunstar_store::table::{Name, cost_of};
+use sunstar_store::table::{Name, bytes_of};
 
 use super::Machine;
 
@@ -9,8 +9,8 @@ impl Machine {
     /// Returns each slot that the group owns, with the bytes of its keys and values.
     pub fn slot_bytes(&self) -> impl Iterator<Item = (Slot, u64)> {
         self.tables_unless_suspended().into_iter().flat_map(|tables| {
-            let owned = tables.ownership().served().iter();
-            owned.map(|slot| (slot, tables.slot_sums(slot).0.bytes.new(tables.context().rules)))
+            let owned = tables.ownership().served_slots().iter();
+            owned.map(|slot| (slot, tables.slot_totals(slot).0.bytes.new(tables.context().rules)))
         })
     }
 
@@ -22,18 +22,18 @@ impl Machine {
         count: usize,
     ) -> impl Iterator<Item = (u8, &[u8], u64)> {
         self.tables_unless_suspended().into_iter().flat_map(move |tables| {
-            let rounds = tables.slot_sums(slot).1.div_ceil(count).max(1);
+            let rounds = tables.slot_totals(slot).1.div_ceil(count).max(1);
             let entries = tables.slot_entries(slot, round % rounds * count).take(count);
             entries.filter(|it| !it.is_record()).map(|it| {
-                (it.name().database, it.name().key, cost_of(it).new(tables.context().rules))
+                (it.name().database, it.name().key, bytes_of(it).new(tables.context().rules))
             })
         })
     }
 
-    /// Returns the bytes of one key, if it is there.
+    /// Returns the size of one key in bytes, or `None` if the key does not exist.
     pub fn key_bytes(&self, slot: Slot, database: u8, key: &[u8]) -> Option<u64> {
         let tables = self.tables_unless_suspended()?;
-        let entry = tables.live(slot, Name { database, ..Name::of_key(key) })?;
-        Some(cost_of(entry).new(tables.context().rules))
+        let entry = tables.live_entry(slot, Name { database, ..Name::of_key(key) })?;
+        Some(bytes_of(entry).new(tables.context().rules))
     }
 }

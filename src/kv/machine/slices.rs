@@ -18,7 +18,7 @@ use sunstar_store::effects::KeyChangeLog;
 use super::Machine;
 use super::summary::{MachineSummary, PendingEffects};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::applied::Applied;
+use crate::state::applied::AppliedEntry;
 
 /// A task that has used up its time slice. Its machine is [suspended](Machine::is_suspended) until the task ends.
 pub struct SuspendedTask<T>(Task<(Machine, T)>);
@@ -42,7 +42,7 @@ impl Machine {
     /// Returns the metered instructions executed on this thread so far. Only differences are meaningful.
     #[inline]
     pub fn work_done() -> u64 {
-        meter::total_used()
+        meter::total_work_used()
     }
 
     /// Returns whether a suspended task currently owns this machine's keys and sessions.
@@ -69,17 +69,17 @@ impl Machine {
 
     fn start_task<T: 'static>(
         &mut self,
-        (applied, state_hash): (Applied, u64),
+        (applied, state_hash): (AppliedEntry, u64),
         work: impl FnOnce(&mut Self) -> T + 'static,
     ) -> TaskProgress<T> {
         let (ownership, counts) = (self.tables().share_ownership(), self.size_counts());
         let data_size = self.data_size();
         let mut content = self.content.take();
         let tables = &mut content.as_deref_mut().expect("its counts were read").state.tables;
-        tables.recorder_mut().move_events(&mut self.pending_effects.events);
+        tables.events_mut().move_events(&mut self.pending_effects.events);
         self.pending_effects
             .changes
-            .extend(tables.changes_mut().into_iter().flat_map(KeyChangeLog::take));
+            .extend(tables.key_changes_mut().into_iter().flat_map(KeyChangeLog::take));
         let (metadata, pending_effects) = (self.metadata.clone(), PendingEffects::default());
         let mut twin = Self { content, metadata, pending_effects, summary: None, ..*self };
         (self.applied, self.summary) =
@@ -88,10 +88,13 @@ impl Machine {
             let result = work(&mut twin);
             (twin, result)
         });
-        self.proceed(progress)
+        self.on_progress(progress)
     }
 
-    fn proceed<T>(&mut self, progress: Progress<(Self, T), Task<(Self, T)>>) -> TaskProgress<T> {
+    fn on_progress<T>(
+        &mut self,
+        progress: Progress<(Self, T), Task<(Self, T)>>,
+    ) -> TaskProgress<T> {
         match progress {
             Progress::Done((twin, result)) => {
                 self.restore_content(twin);
@@ -110,7 +113,7 @@ impl Machine {
 impl<T> SuspendedTask<T> {
     /// Resumes the task for the rest of the time slice. `machine` must be the one that started it.
     pub fn resume(self, machine: &mut Machine) -> TaskProgress<T> {
-        machine.proceed(self.0.resume())
+        machine.on_progress(self.0.resume())
     }
 
     /// Returns the instructions that the suspended call has taken so far.

@@ -6,7 +6,7 @@ use sunstar_base::Change;
 use sunstar_store::effects::Event;
 use sunstar_store::slots::{DataSize, Ownership};
 
-/// The counts and slot states that a machine reports while a task has its content.
+/// The cached counts and slot states that a machine reports while a suspended task owns its keys and sessions.
 pub(super) struct MachineSummary {
     pub(super) ownership: Rc<Ownership>,
     pub(super) counts: SizeCounts,
@@ -16,11 +16,11 @@ pub(super) struct MachineSummary {
 
 #[derive(Clone, Copy)]
 pub(super) struct SizeCounts {
-    pub(super) keys: u64,
+    pub(super) key_count: u64,
     pub(super) expiring_keys: u64,
     pub(super) internal_records: u64,
     pub(super) bytes: u64,
-    pub(super) sessions: usize,
+    pub(super) session_count: usize,
 }
 
 /// The events and changes of finished calls, which the host can take without waiting for a suspended call.

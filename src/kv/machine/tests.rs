@@ -15,8 +15,8 @@ const GROUP: GroupId = GroupId(3);
 impl Machine {
     /// Gives reads the current log entry's memory budget, and limits their replies to the state's size.
     pub(crate) fn use_entry_limit_for_reads(&mut self) {
-        let bytes = self.tables().bytes();
-        let room = Budget::new(self.budget.allowance, &self.limits, bytes, 0);
+        let bytes = self.tables().memory();
+        let room = Budget::new(self.budget.size_limit, &self.limits, bytes, 0);
         (self.state_mut().read_budget, self.state_mut().read_reply_bytes_max) = (room, bytes);
     }
 
@@ -41,11 +41,11 @@ impl Machine {
 }
 
 /// Returns all slots but every fifth.
-fn owned() -> SlotSet {
+fn owned_slots() -> SlotSet {
     SlotSet::full().iter().filter(|slot| slot.number() % 5 != 0).collect()
 }
 
-fn chunks(snapshot: &mut Snapshot, about_bytes: usize) -> Vec<Vec<u8>> {
+fn snapshot_chunks(snapshot: &mut Snapshot, about_bytes: usize) -> Vec<Vec<u8>> {
     std::iter::from_fn(|| snapshot.next_chunk(about_bytes)).collect()
 }
 
@@ -61,7 +61,8 @@ fn restore(chunks: &[Vec<u8>]) -> Machine {
 fn machine_matches_the_reference_model() {
     let mut seen = BTreeSet::new();
     for seed in 0..30 {
-        let (mut machine, mut model) = (Machine::new(GROUP, &owned()), Model::new(&owned()));
+        let (mut machine, mut model) =
+            (Machine::new(GROUP, &owned_slots()), Model::new(&owned_slots()));
         let mut histories = EntryGenerator::new(seed);
         for _ in 0..600 {
             let entry = histories.next_entry();
@@ -71,7 +72,7 @@ fn machine_matches_the_reference_model() {
                 seen.extend(answers.iter().map(|answer| (answer.status, answer.duplicate)));
             }
             assert_eq!(machine.slot_counts(), model.slot_counts(), "seed {seed}: {entry:?}");
-            assert_eq!(machine.keys(), model.keys.len() as u64, "seed {seed}: {entry:?}");
+            assert_eq!(machine.key_count(), model.keys.len() as u64, "seed {seed}: {entry:?}");
             assert_eq!(machine.session_count(), model.open_sessions(), "seed {seed}: {entry:?}");
             assert_eq!(machine.host_metadata(), &model.metadata, "seed {seed}: {entry:?}");
             assert_eq!(machine.bytes(), model.bytes(), "seed {seed}: {entry:?}");
@@ -80,7 +81,7 @@ fn machine_matches_the_reference_model() {
                 let recomputed = machine.recomputed_state_hash();
                 assert_eq!(machine.state_hash(), recomputed, "seed {seed}: {entry:?}");
             }
-            let key = histories.key();
+            let key = histories.random_key();
             let expected = model.owns(&key).then(|| model.keys.get(&key).map(Vec::as_slice));
             assert_eq!(machine.get(&key), expected.ok_or(WrongSlot), "seed {seed}: {entry:?}");
         }
@@ -96,7 +97,7 @@ fn machine_matches_the_reference_model() {
 #[test]
 fn replica_restored_from_a_snapshot_is_identical() {
     for seed in 0..20 {
-        let mut machine = Machine::new(GROUP, &owned());
+        let mut machine = Machine::new(GROUP, &owned_slots());
         let mut histories = EntryGenerator::new(seed);
         for _ in 0..300 {
             apply(&mut machine, &histories.next_entry());
@@ -124,15 +125,17 @@ fn replica_restored_from_a_snapshot_is_identical() {
             assert_eq!(apply(&mut other, &entry), apply(&mut machine, &entry), "seed {seed}");
         }
         assert_eq!(other.state_hash(), machine.state_hash(), "seed {seed}");
-        let written = |machine: &Machine| chunks(&mut machine.snapshot(), 1 << 20).concat();
+        let written =
+            |machine: &Machine| snapshot_chunks(&mut machine.snapshot(), 1 << 20).concat();
         assert_eq!(written(&other), written(&machine), "seed {seed}");
     }
 }
 
 #[test]
 fn state_hash_covers_every_part_of_the_state() {
-    let mut machine = Machine::new(GROUP, &owned());
-    let mut seen = vec![machine.state_hash(), Machine::new(GroupId(4), &owned()).state_hash()];
+    let mut machine = Machine::new(GROUP, &owned_slots());
+    let mut seen =
+        vec![machine.state_hash(), Machine::new(GroupId(4), &owned_slots()).state_hash()];
     let mut changed = |machine: &Machine, what: &str| {
         let hash = machine.state_hash();
         assert!(!seen.contains(&hash), "{what}");
@@ -173,7 +176,7 @@ fn state_hash_covers_every_part_of_the_state() {
 #[test]
 fn batched_commands_match_commands_applied_singly() {
     let mut random = fastrand::Rng::with_seed(3);
-    let mut machines = [Machine::new(GROUP, &owned()), Machine::new(GROUP, &owned())];
+    let mut machines = [Machine::new(GROUP, &owned_slots()), Machine::new(GROUP, &owned_slots())];
     let keys: Vec<String> =
         (0..60).map(|number| format!("{{tag{}}}{number}", number % 3)).collect();
     let mut sequence = 0;
@@ -218,7 +221,7 @@ fn batched_commands_match_commands_applied_singly() {
 
 #[test]
 fn a_command_for_another_groups_slot_is_refused_for_good() {
-    let mut machine = Machine::new(GROUP, &owned());
+    let mut machine = Machine::new(GROUP, &owned_slots());
     machine.begin_entry(Index(1), Term(1), WallTime(5));
     let session = machine.open_session(0).expect("there is room");
     let key = &b""[..];
@@ -230,13 +233,13 @@ fn a_command_for_another_groups_slot_is_refused_for_good() {
     let again = batch.apply(Position { index: Index(1), position: 1 }, command);
     assert_eq!((first.status, first.duplicate), (Status::WrongSlot, false));
     assert_eq!(again, Answer { duplicate: true, ..first });
-    assert_eq!(machine.served_slot_count(), owned().len());
+    assert_eq!(machine.served_slot_count(), owned_slots().len());
 }
 
 #[test]
 fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
     for (version, closed) in [(ClusterVersion::SIXTH, 0), (ClusterVersion::NEWEST, 2)] {
-        let mut machine = Machine::with_version(version, GROUP, &owned());
+        let mut machine = Machine::with_version(version, GROUP, &owned_slots());
         machine.begin_entry(Index(1), Term(1), WallTime(5));
         // The last request arrives late, from a gateway process that has since restarted.
         let owners = [[1, 0, 7], [1, 0, 7], [1, 1, 7], [2, 0, 7], [0; 3], [2, 0, 6]];
@@ -245,7 +248,7 @@ fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
         };
         let sessions: Vec<_> = (0..).zip(owners).map(open).collect();
         assert_eq!(machine.session_count(), owners.len());
-        let mut machines = [restore(&chunks(&mut machine.snapshot(), 4_096)), machine];
+        let mut machines = [restore(&snapshot_chunks(&mut machine.snapshot(), 4_096)), machine];
         for machine in &mut machines {
             machine.begin_entry(Index(2), Term(1), WallTime(6));
             machine.open_owned_session(SessionOwner::from_words([1, 0, 8]), 0).expect("room");
@@ -259,7 +262,7 @@ fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
 
 #[test]
 fn idle_sessions_are_evicted_identically_on_all_replicas() {
-    let mut machines = [Machine::new(GROUP, &owned()), Machine::new(GROUP, &owned())];
+    let mut machines = [Machine::new(GROUP, &owned_slots()), Machine::new(GROUP, &owned_slots())];
     for machine in &mut machines {
         machine.begin_entry(Index(1), Term(1), WallTime(5));
         for ordinal in 0..u32::try_from(SESSIONS_MAX).expect("small") {
@@ -268,7 +271,7 @@ fn idle_sessions_are_evicted_identically_on_all_replicas() {
         machine.begin_entry(Index(2), Term(1), WallTime(9));
         assert_eq!(machine.open_session(0), Err(SessionError::Full));
     }
-    machines[1] = restore(&chunks(&mut machines[1].snapshot(), 4_096));
+    machines[1] = restore(&snapshot_chunks(&mut machines[1].snapshot(), 4_096));
     for machine in &mut machines {
         machine.begin_entry(Index(3), Term(1), WallTime(SESSION_IDLE_MAX.0 + 6));
         machine.open_session(0).expect("all others are idle");
@@ -279,7 +282,7 @@ fn idle_sessions_are_evicted_identically_on_all_replicas() {
 
 #[test]
 fn snapshot_shares_the_host_metadata_of_its_entry() {
-    let mut machine = Machine::new(GROUP, &owned());
+    let mut machine = Machine::new(GROUP, &owned_slots());
     machine.begin_entry(Index(1), Term(1), WallTime(5));
     assert_eq!(machine.host_metadata(), &Bytes::new());
     let bytes = vec![9; 200_000];
@@ -288,7 +291,7 @@ fn snapshot_shares_the_host_metadata_of_its_entry() {
     let mut snapshot = machine.snapshot();
     assert_eq!(machine.host_metadata().as_ptr(), at, "nothing was copied");
     machine.set_host_metadata(Bytes::copy_of(b"later"));
-    let pieces = chunks(&mut snapshot, 1_000);
+    let pieces = snapshot_chunks(&mut snapshot, 1_000);
     assert!(pieces.iter().all(|piece| piece.len() < 70_000), "written in parts");
     let restored = restore(&pieces);
     assert_eq!((restored.state_hash(), &restored.host_metadata()[..]), (hash, &bytes[..]));
@@ -299,12 +302,12 @@ fn snapshot_shares_the_host_metadata_of_its_entry() {
 #[should_panic(expected = "an annex of 14680065 bytes")]
 fn oversized_host_metadata_panics() {
     let bytes = vec![0; sunstar_base::limits::ANNEX_MAX + 1];
-    Machine::new(GROUP, &owned()).set_host_metadata(Bytes::copy_of(&bytes));
+    Machine::new(GROUP, &owned_slots()).set_host_metadata(Bytes::copy_of(&bytes));
 }
 
 #[test]
 fn writing_a_snapshot_releases_shared_data() {
-    let mut machine = Machine::new(GROUP, &owned());
+    let mut machine = Machine::new(GROUP, &owned_slots());
     machine.begin_entry(Index(1), Term(1), WallTime(5));
     let session = machine.open_session(0).expect("there is room");
     let mut batch = machine.begin_batch(session, Sequence(1)).expect("open");
@@ -316,21 +319,21 @@ fn writing_a_snapshot_releases_shared_data() {
     }
     let mut snapshot = machine.snapshot();
     let shared = |machine: &Machine| {
-        let pages = machine.tables().share_pages();
+        let pages = machine.tables().snapshot_pages();
         pages.iter().flatten().filter(|page| Rc::strong_count(page) > 2).count()
     };
     let all = shared(&machine);
     assert!(all > 100, "{all} pages");
     snapshot.next_chunk(36_000);
     assert!((1..all).contains(&shared(&machine)), "{} of {all} pages", shared(&machine));
-    chunks(&mut snapshot, 1_000);
+    snapshot_chunks(&mut snapshot, 1_000);
     assert_eq!(shared(&machine), 0);
 }
 
 #[test]
 #[should_panic(expected = "entry 4 begun after 4")]
 fn an_entry_applied_twice_is_a_bug() {
-    let mut machine = Machine::new(GROUP, &owned());
+    let mut machine = Machine::new(GROUP, &owned_slots());
     machine.begin_entry(Index(4), Term(1), WallTime(5));
     machine.begin_entry(Index(4), Term(1), WallTime(5));
 }

@@ -10,7 +10,7 @@ use sunstar_base::{Rules, Slot};
 use sunstar_store::collection::Format;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::LogContext;
-use sunstar_store::table::records::{DECISION, LOCK, PREPARE, decision_name};
+use sunstar_store::table::records::{DECISION, KEY_LOCK, PREPARE, decision_name};
 use sunstar_store::table::{Entry, Name};
 use sunstar_store::transfer::{Change, Piece, SlotContent};
 use sunstar_txn::Transaction;
@@ -18,9 +18,9 @@ use sunstar_txn::encoding::slots_of;
 
 use crate::api::allowance::Budget;
 use crate::api::limits::Limits;
-use crate::calls::keyspace::{Bounds, Keyspace, Origin};
+use crate::calls::keyspace::{CallContext, Keyspace, LogOrigin};
 use crate::commands::cross::participant::{apply_prepared, commit_prepared};
-use crate::commands::cross::prepared::Prepared;
+use crate::commands::cross::prepared::PrepareRecord;
 use crate::commands::dispatch::run_command;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
@@ -59,7 +59,7 @@ impl CommitDecisions {
                     self.slots.insert(name.key.to_vec(), slots.unwrap_or_default());
                 }
                 Change::Remove { name } if is_decision(name) => _ = self.slots.remove(name.key),
-                Change::Put { name, form, value, .. } if name.is_record => {
+                Change::Put { name, format, value, .. } if name.is_record => {
                     let Some(lock) = Lock::read(slot, name.key, 0).filter(Lock::spans_slots) else {
                         continue;
                     };
@@ -67,8 +67,8 @@ impl CommitDecisions {
                     let slots = lock.other_slots().collect();
                     let MultiSlotRecord { encoded_chunks, .. } =
                         own.or_insert(MultiSlotRecord { slots, encoded_chunks: Vec::new() });
-                    encoded_chunks.truncate(if form.is_continuation() { usize::MAX } else { 0 });
-                    encoded_chunks.push((form, value.to_vec()));
+                    encoded_chunks.truncate(if format.is_continuation() { usize::MAX } else { 0 });
+                    encoded_chunks.push((format, value.to_vec()));
                 }
                 Change::Remove { name } if name.is_record => {
                     self.multi_slot
@@ -84,16 +84,17 @@ impl CommitDecisions {
 
     /// Returns whether [`Self::apply_committed_writes`] would change a slot that has these records.
     pub fn affects_slot(&self, records: &SlotContent) -> bool {
-        !self.committed(records).is_empty() || self.in_other_slots(records.slot()).next().is_some()
+        !self.committed_txns(records).is_empty()
+            || self.prepares_in_other_slots(records.slot()).next().is_some()
     }
 
     /// Returns the transactions that have committed, and are still prepared in the slot.
-    fn committed(&self, content: &SlotContent) -> Vec<Transaction> {
+    fn committed_txns(&self, content: &SlotContent) -> Vec<Transaction> {
         let slot = content.slot();
         let is_prepared = |it: &&Entry| {
             it.is_record()
                 && (it.key() == [PREPARE]
-                    || it.key().starts_with(&[LOCK, LockKind::Prepared as u8]))
+                    || it.key().starts_with(&[KEY_LOCK, LockKind::Prepared as u8]))
         };
         let holders = content.table().entries().filter(is_prepared).filter_map(transaction_of);
         holders.filter(|it| self.has_committed(it, slot)).collect()
@@ -105,7 +106,7 @@ impl CommitDecisions {
     }
 
     /// Returns the committed prepare records stored in other slots that may have writes for `slot`.
-    fn in_other_slots(&self, slot: Slot) -> impl Iterator<Item = Prepared> {
+    fn prepares_in_other_slots(&self, slot: Slot) -> impl Iterator<Item = PrepareRecord> {
         let all = self
             .multi_slot
             .iter()
@@ -116,7 +117,7 @@ impl CommitDecisions {
                 let record = Entry::from_parts(
                     it.encoded_chunks.iter().map(|(form, part)| (*form, &part[..])),
                 );
-                let prepared = Prepared::decode(&record.text()?.bytes(), None)?;
+                let prepared = PrepareRecord::decode(&record.text()?.bytes(), None)?;
                 self.has_committed(&prepared.transaction, keeper).then_some(prepared)
             })
     }
@@ -132,16 +133,17 @@ impl CommitDecisions {
         for entry in content.table().entries() {
             state.tables.raw_cursor(slot, entry.name()).put_copy(entry, 0, entry.expiry());
         }
-        let bounds = Bounds {
-            origin: Origin::default(),
+        let bounds = CallContext {
+            log_origin: LogOrigin::default(),
             limits: &Limits::STANDARD,
-            room: Budget::UNLIMITED,
+            budget: Budget::UNLIMITED,
         };
         let mut space = Keyspace::for_write(&mut state, run_command, slot, bounds);
         // Prepared transactions never write the same key, so they can be applied in any order.
-        let own = self.committed(content).iter().try_for_each(|it| commit_prepared(&mut space, it));
+        let own =
+            self.committed_txns(content).iter().try_for_each(|it| commit_prepared(&mut space, it));
         own.and_then(|()| {
-            self.in_other_slots(slot).try_for_each(|it| apply_prepared(&mut space, &it))
+            self.prepares_in_other_slots(slot).try_for_each(|it| apply_prepared(&mut space, &it))
         })
         .expect("these writes were tried on the same keys, and now have no limit");
         drop(space);

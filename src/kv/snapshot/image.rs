@@ -11,7 +11,7 @@ use super::remains::GarbageQueue;
 use crate::machine::Machine;
 
 /// A copy-on-write view of all slots of a group. Pass it to [`GarbageQueue`] when it is no longer needed.
-pub struct Image {
+pub struct View {
     applied_index: Index,
     pages: Pages,
     overwritten_sizes: RetainedMemory,
@@ -19,15 +19,15 @@ pub struct Image {
 
 impl Machine {
     /// Returns a copy-on-write view of all slots, in constant time.
-    pub fn backup_view(&self) -> Image {
-        Image {
+    pub fn backup_view(&self) -> View {
+        View {
             applied_index: self.applied().0,
-            pages: self.tables().share_pages(),
+            pages: self.tables().snapshot_pages(),
             overwritten_sizes: RetainedMemory::default(),
         }
     }
 
-    /// Hands all keys to `remains` to be freed, because this state is about to be replaced. The machine is useless afterwards.
+    /// Moves all keys to the garbage queue before this state is replaced. The machine must not be used afterwards.
     pub fn discard_keys(&mut self, remains: &mut GarbageQueue) {
         // The copy-on-write view keeps the tables alive, so clearing them frees nothing synchronously.
         let image = self.backup_view();
@@ -46,7 +46,7 @@ impl Machine {
     }
 }
 
-impl Image {
+impl View {
     /// Returns the index of the last log entry that the view includes.
     pub const fn applied_index(&self) -> Index {
         self.applied_index
@@ -59,7 +59,7 @@ impl Image {
 
     /// Measures how much of `pages` the live `machine` has overwritten since the view was taken.
     pub fn measure_overwritten(&mut self, machine: &Machine, pages: Range<usize>) {
-        self.overwritten_sizes.measure(&self.pages, machine.tables(), pages);
+        self.overwritten_sizes.measure_pages(&self.pages, machine.tables(), pages);
     }
 
     /// Returns the measured bytes that only this view keeps alive.
@@ -91,7 +91,7 @@ impl Image {
     pub fn slot_chunks(&self, slot: Slot, earlier: Option<&Self>) -> SlotPieces {
         match earlier {
             Some(earlier) => self.export(slot).changes_since(&earlier.export(slot), Index::ZERO, 0),
-            None => self.export(slot).contents(Index::ZERO),
+            None => self.export(slot).all_chunks(Index::ZERO),
         }
     }
 
@@ -106,7 +106,7 @@ impl Image {
 
 impl GarbageQueue {
     /// Queues an image's pages to be freed, unless something else still refers to them.
-    pub fn add_backup_view(&mut self, image: Image) {
+    pub fn add_backup_view(&mut self, image: View) {
         self.reclaimer.add_pages(image.pages);
     }
 }
@@ -141,7 +141,7 @@ mod tests {
         }
 
         /// Returns the memory that only `image` keeps alive, as a percentage of the state's size.
-        fn overwritten_percent(&self, image: &mut Image) -> u64 {
+        fn overwritten_percent(&self, image: &mut View) -> u64 {
             image.measure_overwritten(&self.0, 0..SNAPSHOT_PAGES);
             image.overwritten_bytes() * 100 / self.0.bytes()
         }

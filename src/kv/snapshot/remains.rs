@@ -50,7 +50,7 @@ impl GarbageQueue {
     }
 
     /// Returns how many keys are not freed yet. Sessions do not count.
-    pub fn keys(&self) -> usize {
+    pub fn key_count(&self) -> usize {
         self.reclaimer.key_count()
     }
 
@@ -69,7 +69,7 @@ mod tests {
 
     const GROUP: GroupId = GroupId(1);
 
-    fn machine(keys: u64) -> Machine {
+    fn machine_with_keys(keys: u64) -> Machine {
         let mut machine = Machine::new(GROUP, &SlotSet::full());
         let (index, position) = (Index(1), 0);
         machine.begin_entry(index, Term(1), WallTime(1));
@@ -86,13 +86,17 @@ mod tests {
     }
 
     /// Frees all that can be freed, asserting that no step exceeds `keys_max`. Returns the number of steps.
-    fn free(remains: &mut GarbageQueue, keys_max: usize) -> usize {
+    fn free_in_steps(remains: &mut GarbageQueue, keys_max: usize) -> usize {
         let mut steps = 0;
         loop {
-            let before = remains.keys();
+            let before = remains.key_count();
             let more = remains.free(keys_max);
             // Keys are freed in blocks of eight, so a step may exceed its limit by that many.
-            assert!(before - remains.keys() <= keys_max + 8, "{before} to {}", remains.keys());
+            assert!(
+                before - remains.key_count() <= keys_max + 8,
+                "{before} to {}",
+                remains.key_count()
+            );
             steps += 1;
             assert!(steps < 100_000, "ends");
             if !more {
@@ -104,30 +108,30 @@ mod tests {
     #[test]
     fn a_state_is_freed_in_steps() {
         let mut remains = GarbageQueue::default();
-        remains.add_machine(machine(20_000));
-        assert_eq!(remains.keys(), 20_000);
-        assert!(free(&mut remains, 1_000) >= 20);
-        assert!(remains.is_empty(), "{} keys left", remains.keys());
+        remains.add_machine(machine_with_keys(20_000));
+        assert_eq!(remains.key_count(), 20_000);
+        assert!(free_in_steps(&mut remains, 1_000) >= 20);
+        assert!(remains.is_empty(), "{} keys left", remains.key_count());
     }
 
     #[test]
     fn shared_pages_are_freed_only_after_their_last_user() {
         let mut remains = GarbageQueue::default();
-        let machine = machine(5_000);
+        let machine = machine_with_keys(5_000);
         let mut snapshot = machine.snapshot();
         snapshot.next_chunk(1_000).expect("there is more");
         remains.add_machine(machine);
         assert!(!remains.free(1_000), "nothing is its own");
         assert!(remains.is_empty());
         remains.add_snapshot(snapshot);
-        assert!(remains.keys() > 4_000, "{} keys left", remains.keys());
-        assert!(free(&mut remains, 1_000) > 4);
-        assert!(remains.is_empty(), "{} keys left", remains.keys());
+        assert!(remains.key_count() > 4_000, "{} keys left", remains.key_count());
+        assert!(free_in_steps(&mut remains, 1_000) > 4);
+        assert!(remains.is_empty(), "{} keys left", remains.key_count());
     }
 
     #[test]
     fn a_state_restored_halfway_is_freed_too() {
-        let mut snapshot = machine(5_000).snapshot();
+        let mut snapshot = machine_with_keys(5_000).snapshot();
         let mut restore = Restorer::new(GROUP);
         for _ in 0..10 {
             let chunk = snapshot.next_chunk(10_000).expect("there is more");
@@ -136,8 +140,8 @@ mod tests {
         assert!(restore.bytes() > 100_000);
         let mut remains = GarbageQueue::default();
         remains.add_restore(restore);
-        assert!(remains.keys() > 1_000);
-        free(&mut remains, 1_000);
+        assert!(remains.key_count() > 1_000);
+        free_in_steps(&mut remains, 1_000);
         assert!(remains.is_empty());
     }
 }

@@ -10,11 +10,11 @@ use sunstar_store::encoding::{Reader, UnexpectedEnd};
 use sunstar_store::slots::{Import, SlotState};
 use sunstar_store::table::{Meta, Name, VERSION_END};
 
-use super::writer::{FIRST_FORMAT, FORMAT, flag, kind};
+use super::writer::{FIRST_FORMAT, FORMAT_VERSION, flag, kind};
 use crate::api::command::Status;
 use crate::machine::Machine;
 use crate::state::State;
-use crate::state::applied::Applied;
+use crate::state::applied::AppliedEntry;
 use crate::state::metadata::{CHUNK_BYTES, Metadata};
 use crate::state::session::{Lookup, SavedResult, Session, Sessions};
 use crate::state::sources::script_sha1;
@@ -33,7 +33,7 @@ pub enum RestoreError {
     MisplacedRecord(u8),
     /// The snapshot has an unsupported format version.
     #[error(
-        "the snapshot's state has format {0}; this version reads formats {FIRST_FORMAT} and {FORMAT}"
+        "the snapshot's state has format {0}; this version reads formats {FIRST_FORMAT} and {FORMAT_VERSION}"
     )]
     UnsupportedFormat(u16),
     /// The snapshot has a cluster version that this program does not support.
@@ -107,7 +107,7 @@ impl From<UnexpectedEnd> for RestoreError {
 pub struct Restorer {
     group: GroupId,
     /// The last applied entry, from the header, which comes first.
-    applied: Option<Applied>,
+    last_applied: Option<AppliedEntry>,
     /// The host metadata read so far. It directly follows the header.
     metadata: Vec<u8>,
     pub(super) sessions: Sessions,
@@ -115,7 +115,7 @@ pub struct Restorer {
     /// The end of the most recent range of served slots. Ranges must ascend.
     last_served_slot: Option<Slot>,
     /// The most recent frozen or importing slot. These must ascend, and no range of served slots may follow.
-    last_moving: Option<Slot>,
+    moving_slot: Option<Slot>,
     /// The slot whose entries are being read. Slots must ascend, and no session may follow.
     current_slot: Option<Slot>,
     /// The sequence number of the most recent result record, if its reply may still follow.
@@ -129,12 +129,12 @@ impl Restorer {
     pub fn new(group: GroupId) -> Self {
         Self {
             group,
-            applied: None,
+            last_applied: None,
             metadata: Vec::new(),
             sessions: Sessions::default(),
             state: State::new(&SlotSet::new()),
             last_served_slot: None,
-            last_moving: None,
+            moving_slot: None,
             current_slot: None,
             last_result: None,
             expected_hash: None,
@@ -148,7 +148,7 @@ impl Restorer {
     pub fn read_chunk(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         let mut reader = Reader(bytes);
         while !reader.0.is_empty() {
-            let kind = u8::from_le_bytes(reader.array()?);
+            let kind = u8::from_le_bytes(reader.take_array()?);
             self.read_record(kind, &mut reader)?;
         }
         Ok(())
@@ -156,7 +156,7 @@ impl Restorer {
 
     /// Bytes of what was restored so far, as [`Machine::bytes`] counts them.
     pub fn bytes(&self) -> u64 {
-        self.state.tables.bytes() + self.sessions.bytes()
+        self.state.tables.memory() + self.sessions.bytes()
     }
 
     /// Returns the restored machine, after all chunks have been read.
@@ -165,7 +165,7 @@ impl Restorer {
     /// [`RestoreError::Incomplete`] if chunks are missing, [`RestoreError::BadHash`] if it is not the state that was
     /// written.
     pub fn finish(self) -> Result<Machine, RestoreError> {
-        let applied = self.applied.ok_or(RestoreError::Incomplete)?;
+        let applied = self.last_applied.ok_or(RestoreError::Incomplete)?;
         let expected = self.expected_hash.ok_or(RestoreError::Incomplete)?;
         let metadata = Metadata::new(Bytes::copy_of(&self.metadata));
         let machine = Machine::from_parts(self.group, applied, self.sessions, self.state, metadata);
@@ -175,44 +175,48 @@ impl Restorer {
 
     /// Reads one record, after checking that its kind is allowed at this position.
     fn read_record(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let begun = self.applied.is_some() && self.expected_hash.is_none();
+        let begun = self.last_applied.is_some() && self.expected_hash.is_none();
         let sessions = begun && self.current_slot.is_none();
         let offsets = sessions && self.sessions.len() == 0;
         let states = offsets && self.state.tables.offsets().next_slot(Slot::default()).is_none();
-        let rules = self.applied.map(|it| it.version.rules()).unwrap_or_default();
+        let rules = self.last_applied.map(|it| it.version.rules()).unwrap_or_default();
         match kind {
-            kind::HEADER if self.applied.is_none() => self.read_header(reader),
-            kind::METADATA if states && self.last_served_slot.or(self.last_moving).is_none() => {
+            kind::HEADER_RECORD if self.last_applied.is_none() => self.read_header(reader),
+            kind::METADATA_RECORD
+                if states && self.last_served_slot.or(self.moving_slot).is_none() =>
+            {
                 self.read_metadata(reader)
             }
-            kind::SERVED_SLOTS if states && self.last_moving.is_none() => {
+            kind::SERVED_SLOTS if states && self.moving_slot.is_none() => {
                 self.read_served_range(reader)
             }
-            kind::FROZEN | kind::IMPORTING if states => self.read_moving_slot(kind, reader),
+            kind::FROZEN_SLOT | kind::IMPORTING if states => self.read_moving_slot(kind, reader),
             kind::CLOCK_OFFSET if offsets => self.read_clock_offset(reader),
-            kind::SESSION if sessions => self.read_session(kind, reader),
+            kind::SESSION_RECORD if sessions => self.read_session(kind, reader),
             kind::OWNED_SESSION if sessions && rules.has_session_owners() => {
                 self.read_session(kind, reader)
             }
-            kind::CACHED_RESULT if sessions && self.sessions.len() > 0 => self.read_result(reader),
+            kind::CACHED_RESULT if sessions && self.sessions.len() > 0 => {
+                self.read_cached_result(reader)
+            }
             kind::CACHED_REPLY if sessions && self.last_result.is_some() => self.read_reply(reader),
-            kind::SLOT if begun => self.read_slot(reader),
+            kind::SLOT_RECORD if begun => self.read_slot(reader),
             kind::KEY_ENTRY if begun && self.current_slot.is_some() => self.read_entry(reader),
             kind::SCRIPT_SOURCE if begun && rules.keeps_scripts() => {
                 self.read_script_source(reader)
             }
             kind::END if begun => self.read_end(reader),
-            kind::HEADER..=kind::OWNED_SESSION => Err(RestoreError::MisplacedRecord(kind)),
+            kind::HEADER_RECORD..=kind::OWNED_SESSION => Err(RestoreError::MisplacedRecord(kind)),
             _ => Err(RestoreError::UnknownRecord(kind)),
         }
     }
 
     fn read_header(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let format = u16::from_le_bytes(reader.array()?);
-        if format != FORMAT && format != FIRST_FORMAT {
+        let format = u16::from_le_bytes(reader.take_array()?);
+        if format != FORMAT_VERSION && format != FIRST_FORMAT {
             return Err(RestoreError::UnsupportedFormat(format));
         }
-        let found = GroupId(u32::from_le_bytes(reader.array()?));
+        let found = GroupId(u32::from_le_bytes(reader.take_array()?));
         if found != self.group {
             return Err(RestoreError::WrongGroup { expected: self.group, found });
         }
@@ -220,19 +224,20 @@ impl Restorer {
         let (timestamp, clock) = (WallTime(reader.u64()?), WallTime(reader.u64()?));
         let version = match format {
             FIRST_FORMAT => ClusterVersion::FIRST,
-            _ => ClusterVersion(u8::from_le_bytes(reader.array()?)),
+            _ => ClusterVersion(u8::from_le_bytes(reader.take_array()?)),
         };
         if !(ClusterVersion::FIRST..=ClusterVersion::NEWEST).contains(&version) {
             return Err(RestoreError::UnsupportedVersion(version));
         }
         let wall_offset = if format == FIRST_FORMAT { 0 } else { reader.u64()?.cast_signed() };
-        self.applied = Some(Applied { index, term, timestamp, clock, version, wall_offset });
+        self.last_applied =
+            Some(AppliedEntry { index, term, timestamp, clock, version, wall_offset });
         Ok(())
     }
 
     /// Reads a part of the metadata. Only the canonical split is accepted, since all replicas write identical records.
     fn read_metadata(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let (at, bytes) = (self.metadata.len(), u32::from_le_bytes(reader.array()?) as usize);
+        let (at, bytes) = (self.metadata.len(), u32::from_le_bytes(reader.take_array()?) as usize);
         let part = reader.take(bytes)?;
         let fits = (1..=CHUNK_BYTES).contains(&bytes) && at + bytes <= ANNEX_MAX;
         if !(fits && at.is_multiple_of(CHUNK_BYTES)) {
@@ -244,15 +249,15 @@ impl Restorer {
 
     /// Reads a script's source. A source that cannot be cached is dropped, which makes the final hash check fail.
     fn read_script_source(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let length = u32::from_le_bytes(reader.array()?);
+        let length = u32::from_le_bytes(reader.take_array()?);
         let source = reader.take(length as usize)?;
         self.state.sources.insert(script_sha1(source), source.into());
         Ok(())
     }
 
     fn read_served_range(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let first = u16::from_le_bytes(reader.array()?);
-        let last = u16::from_le_bytes(reader.array()?);
+        let first = u16::from_le_bytes(reader.take_array()?);
+        let last = u16::from_le_bytes(reader.take_array()?);
         // Slot ranges must be maximal: the writer would have merged adjacent ones.
         let is_above = self.last_served_slot.is_none_or(|served| first > served.number() + 1);
         let last_slot = Slot::new(last).filter(|_| is_above && first <= last);
@@ -264,34 +269,35 @@ impl Restorer {
     }
 
     fn read_moving_slot(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let number = u16::from_le_bytes(reader.array()?);
+        let number = u16::from_le_bytes(reader.take_array()?);
         let bad = RestoreError::BadSlot(number);
         let slot = Slot::new(number).ok_or(bad)?;
         let since = Index(reader.u64()?);
-        let state = if kind == kind::FROZEN {
-            SlotState::Frozen { index: since }
+        let state = if kind == kind::FROZEN_SLOT {
+            SlotState::Frozen { log_index: since }
         } else {
             let (next, hash) = (reader.u64()?, reader.u64()?);
-            let flags = u8::from_le_bytes(reader.array()?);
+            let flags = u8::from_le_bytes(reader.take_array()?);
             // The next chunk number must not be `u64::MAX`, because incrementing it would overflow.
-            if flags & !(flag::FINAL | flag::COMPLETE) != 0 || next == u64::MAX {
+            if flags & !(flag::FINAL_ROUND | flag::ROUND_COMPLETE) != 0 || next == u64::MAX {
                 return Err(bad);
             }
-            let (is_final, round_done) = (flags & flag::FINAL != 0, flags & flag::COMPLETE != 0);
+            let (is_final, round_done) =
+                (flags & flag::FINAL_ROUND != 0, flags & flag::ROUND_COMPLETE != 0);
             SlotState::Arriving(Import { id: since, next, hash, is_final, round_done })
         };
-        let applied = self.applied.map_or(Index(0), |applied| applied.index);
-        if Some(slot) <= self.last_moving || self.state.tables.owns(slot) || since > applied {
+        let applied = self.last_applied.map_or(Index(0), |applied| applied.index);
+        if Some(slot) <= self.moving_slot || self.state.tables.owns(slot) || since > applied {
             return Err(bad);
         }
-        self.last_moving = Some(slot);
+        self.moving_slot = Some(slot);
         self.state.tables.ownership_mut().set(slot, state);
         Ok(())
     }
 
     fn read_clock_offset(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let number = u16::from_le_bytes(reader.array()?);
-        let offset = i64::from_le_bytes(reader.array()?);
+        let number = u16::from_le_bytes(reader.take_array()?);
+        let offset = i64::from_le_bytes(reader.take_array()?);
         let is_next = |slot: &Slot| self.state.tables.offsets().next_slot(*slot).is_none();
         let slot = Slot::new(number).filter(|it| offset != 0 && self.has_slot(*it) && is_next(it));
         self.state.tables.set_clock_offset(slot.ok_or(RestoreError::BadSlot(number))?, offset);
@@ -318,12 +324,12 @@ impl Restorer {
         Ok(())
     }
 
-    fn read_result(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn read_cached_result(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let sequence = Sequence(reader.u64()?);
-        let number = i64::from_le_bytes(reader.array()?);
+        let number = i64::from_le_bytes(reader.take_array()?);
         let index = Index(reader.u64()?);
-        let position = u32::from_le_bytes(reader.array()?);
-        let status = Status::from_code(u8::from_le_bytes(reader.array()?));
+        let position = u32::from_le_bytes(reader.take_array()?);
+        let status = Status::from_code(u8::from_le_bytes(reader.take_array()?));
         let session = self.sessions.highest_id().expect("checked by `record`");
         let bad = RestoreError::BadResult { session, sequence };
         let (session, sums) = self.sessions.newest_mut().expect("checked by `record`");
@@ -341,7 +347,7 @@ impl Restorer {
 
     fn read_reply(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let sequence = self.last_result.take().expect("checked by `record`");
-        let length = u32::from_le_bytes(reader.array()?);
+        let length = u32::from_le_bytes(reader.take_array()?);
         let reply = reader.take(length as usize)?;
         let (session, sums) = self.sessions.newest_mut().expect("it has a result");
         sums.cache_reply(session, sequence, reply.into());
@@ -349,7 +355,7 @@ impl Restorer {
     }
 
     fn read_slot(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let number = u16::from_le_bytes(reader.array()?);
+        let number = u16::from_le_bytes(reader.take_array()?);
         let slot =
             Slot::new(number).filter(|&slot| Some(slot) > self.current_slot && self.has_slot(slot));
         self.current_slot = Some(slot.ok_or(RestoreError::BadSlot(number))?);
@@ -362,9 +368,9 @@ impl Restorer {
 
     fn read_entry(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let slot = self.current_slot.expect("checked by `record`");
-        let flags = u8::from_le_bytes(reader.array()?);
-        let key_length = u32::from_le_bytes(reader.array()?);
-        let value_length = u32::from_le_bytes(reader.array()?);
+        let flags = u8::from_le_bytes(reader.take_array()?);
+        let key_length = u32::from_le_bytes(reader.take_array()?);
+        let value_length = u32::from_le_bytes(reader.take_array()?);
         let version = reader.u64()?;
         let expires = flags & flag::HAS_EXPIRY != 0;
         let expiry = if expires { reader.u64()? } else { 0 };

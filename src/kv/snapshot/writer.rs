@@ -12,13 +12,14 @@ use sunstar_base::{GroupId, Index, Slot, Term, WallTime};
 use sunstar_store::collection::{DiffCursor, Format};
 use sunstar_store::indexes::{ClockOffsets, hash_of_offset};
 use sunstar_store::slots::{
-    Import, Ownership, PAGE_SLOTS, PAGES, Page, Pages, RetainedMemory, SlotState, hash_of_state,
+    Import, Ownership, PAGE_COUNT, PAGE_SLOTS, Page, Pages, RetainedMemory, SlotState,
+    hash_of_state,
 };
 use sunstar_store::table::{Entry, Meta};
 
 use crate::machine::Machine;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::applied::Applied;
+use crate::state::applied::AppliedEntry;
 use crate::state::metadata::Metadata;
 use crate::state::session::SessionList;
 use crate::state::sources;
@@ -27,23 +28,23 @@ use crate::state::sources;
 pub(crate) const FIRST_FORMAT: u16 = 4;
 
 /// The snapshot format from cluster version 2 on.
-pub(crate) const FORMAT: u16 = 5;
+pub(crate) const FORMAT_VERSION: u16 = 5;
 
 /// The size in bytes at which a large collection is split into records. Fixed, so that all replicas write the same ones.
 const COLLECTION_CHUNK_BYTES: usize = 4 << 10;
 
 /// Kinds of records; each begins with its kind in one byte.
 pub(crate) mod kind {
-    pub(crate) const HEADER: u8 = 1;
-    pub(crate) const SESSION: u8 = 2;
+    pub(crate) const HEADER_RECORD: u8 = 1;
+    pub(crate) const SESSION_RECORD: u8 = 2;
     pub(crate) const CACHED_RESULT: u8 = 3;
-    pub(crate) const SLOT: u8 = 4;
+    pub(crate) const SLOT_RECORD: u8 = 4;
     pub(crate) const KEY_ENTRY: u8 = 5;
     pub(crate) const END: u8 = 6;
     pub(crate) const SERVED_SLOTS: u8 = 7;
-    pub(crate) const FROZEN: u8 = 8;
+    pub(crate) const FROZEN_SLOT: u8 = 8;
     pub(crate) const IMPORTING: u8 = 9;
-    pub(crate) const METADATA: u8 = 10;
+    pub(crate) const METADATA_RECORD: u8 = 10;
     pub(crate) const CACHED_REPLY: u8 = 11;
     pub(crate) const CLOCK_OFFSET: u8 = 12;
     pub(crate) const SCRIPT_SOURCE: u8 = 13;
@@ -52,8 +53,8 @@ pub(crate) mod kind {
 
 /// The flag bits in the records of importing slots and of keys.
 pub(crate) mod flag {
-    pub(crate) const FINAL: u8 = 1;
-    pub(crate) const COMPLETE: u8 = 2;
+    pub(crate) const FINAL_ROUND: u8 = 1;
+    pub(crate) const ROUND_COMPLETE: u8 = 2;
 
     pub(crate) const HAS_EXPIRY: u8 = 2;
 }
@@ -61,12 +62,11 @@ pub(crate) mod flag {
 /// A state frozen at one entry. It releases the pages that it shares as they are written, or when it is dropped.
 pub struct Snapshot {
     group: GroupId,
-    applied: Applied,
+    last_applied: AppliedEntry,
     /// The number of keys in `pages`, which is written to the snapshot's end record.
     key_count: u64,
     /// The host's metadata, released once written.
     metadata: Metadata,
-    /// The states of all slots.
     ownership: Ownership,
     /// The clock offsets of slots that migrated from other groups.
     clock_offsets: ClockOffsets,
@@ -75,7 +75,7 @@ pub struct Snapshot {
     overwritten_sizes: RetainedMemory,
     /// The sessions, released together once written.
     pub(super) sessions: SessionList,
-    /// The sources of scripts that are not written yet.
+    /// The script sources that have yet to be written to the snapshot.
     script_sources: VecDeque<Rc<[u8]>>,
     /// How many sessions there were, for the end record.
     session_count: u64,
@@ -85,15 +85,13 @@ pub struct Snapshot {
     expected_hash: u64,
     /// The sum of the hashes of the records written so far. It must equal `expected_hash` at the end.
     written_hash: u64,
-    /// The position of the next record to write.
-    next_record: Next,
+    next_record: NextRecord,
     /// How much of the next entry is written, if it is a large collection or a long string.
     value_progress: DiffCursor,
 }
 
-/// The snapshot writer's position: the next record to write.
 #[derive(Clone, Copy, Debug)]
-enum Next {
+enum NextRecord {
     Header,
     /// The metadata, from this byte on.
     Metadata(usize),
@@ -103,7 +101,6 @@ enum Next {
     MovingSlot(Slot),
     /// The first slot with a clock offset at or after the given slot.
     ClockOffset(Slot),
-    /// The session at the given index.
     Session(usize),
     /// The cached results of a session: its index, and the starting position in its window.
     CachedResults(usize, usize),
@@ -118,7 +115,7 @@ enum Next {
 impl Snapshot {
     /// Measures how much of `pages` the live `machine` has overwritten since the snapshot was taken.
     pub fn measure_overwritten(&mut self, machine: &Machine, pages: Range<usize>) {
-        self.overwritten_sizes.measure(&self.pages, machine.tables(), pages);
+        self.overwritten_sizes.measure_pages(&self.pages, machine.tables(), pages);
     }
 
     /// Returns the measured bytes that only this snapshot keeps alive.
@@ -128,7 +125,7 @@ impl Snapshot {
 
     /// Index and term of the last entry that the snapshot includes, and the latest time stamp up to there.
     pub const fn applied(&self) -> (Index, Term, WallTime) {
-        (self.applied.index, self.applied.term, self.applied.timestamp)
+        (self.last_applied.index, self.last_applied.term, self.last_applied.timestamp)
     }
 
     /// Returns the next chunk, or `None` at the end. Every chunk but the last has at least `about_bytes`, and exceeds
@@ -139,7 +136,7 @@ impl Snapshot {
     /// disk.
     pub fn next_chunk(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
         let mut chunk = Vec::with_capacity(about_bytes);
-        while !matches!(self.next_record, Next::Done)
+        while !matches!(self.next_record, NextRecord::Done)
             && (chunk.is_empty() || chunk.len() < about_bytes)
         {
             self.next_record = self.write_next(&mut chunk);
@@ -148,27 +145,28 @@ impl Snapshot {
     }
 
     /// Writes at most one record, and returns the next position.
-    fn write_next(&mut self, out: &mut Vec<u8>) -> Next {
+    fn write_next(&mut self, out: &mut Vec<u8>) -> NextRecord {
         match self.next_record {
-            Next::Header => self.write_header(out),
-            Next::Metadata(at) => self.write_metadata(out, at),
-            Next::ServedSlots(from) => self.write_served_slots(out, from),
-            Next::MovingSlot(from) => self.write_moving_slot(out, from),
-            Next::ClockOffset(from) => self.write_clock_offset(out, from),
-            Next::Session(at) => self.write_session(out, at),
-            Next::CachedResults(at, from) => self.write_result(out, at, from),
-            Next::Slot(slot, from) => self.write_slot(out, slot, from),
-            Next::ScriptSource => self.write_script_source(out),
-            Next::End => self.write_end(out),
-            Next::Done => Next::Done,
+            NextRecord::Header => self.write_header(out),
+            NextRecord::Metadata(at) => self.write_metadata(out, at),
+            NextRecord::ServedSlots(from) => self.write_served_slots(out, from),
+            NextRecord::MovingSlot(from) => self.write_moving_slot(out, from),
+            NextRecord::ClockOffset(from) => self.write_clock_offset(out, from),
+            NextRecord::Session(at) => self.write_session(out, at),
+            NextRecord::CachedResults(at, from) => self.write_cached_result(out, at, from),
+            NextRecord::Slot(slot, from) => self.write_slot(out, slot, from),
+            NextRecord::ScriptSource => self.write_script_source(out),
+            NextRecord::End => self.write_end(out),
+            NextRecord::Done => NextRecord::Done,
         }
     }
 
-    fn write_header(&self, out: &mut Vec<u8>) -> Next {
-        out.push(kind::HEADER);
-        let Applied { index, term, timestamp, clock, version, wall_offset } = self.applied;
+    fn write_header(&self, out: &mut Vec<u8>) -> NextRecord {
+        out.push(kind::HEADER_RECORD);
+        let AppliedEntry { index, term, timestamp, clock, version, wall_offset } =
+            self.last_applied;
         let is_first = !version.rules().stores_cluster_version();
-        let format = if is_first { FIRST_FORMAT } else { FORMAT };
+        let format = if is_first { FIRST_FORMAT } else { FORMAT_VERSION };
         out.extend_from_slice(&format.to_le_bytes());
         out.extend_from_slice(&self.group.0.to_le_bytes());
         for word in [index.0, term.0, timestamp.0, clock.0] {
@@ -178,66 +176,69 @@ impl Snapshot {
             out.push(version.0);
             out.extend_from_slice(&wall_offset.to_le_bytes());
         }
-        Next::Metadata(0)
+        NextRecord::Metadata(0)
     }
 
-    fn write_metadata(&mut self, out: &mut Vec<u8>, at: usize) -> Next {
+    fn write_metadata(&mut self, out: &mut Vec<u8>, at: usize) -> NextRecord {
         let part = self.metadata.snapshot_chunk_at(at);
         if part.is_empty() {
             self.written_hash = self.written_hash.wrapping_add(self.metadata.recomputed_hash());
             self.metadata = Metadata::default();
-            return Next::ServedSlots(Slot::default());
+            return NextRecord::ServedSlots(Slot::default());
         }
-        out.push(kind::METADATA);
+        out.push(kind::METADATA_RECORD);
         push_argument(out, part);
-        Next::Metadata(at + part.len())
+        NextRecord::Metadata(at + part.len())
     }
 
-    fn write_served_slots(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+    fn write_served_slots(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
         let Some((first, last)) = self.ownership.next_served_range(from) else {
-            return Next::MovingSlot(Slot::default());
+            return NextRecord::MovingSlot(Slot::default());
         };
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
             self.written_hash =
                 self.written_hash.wrapping_add(hash_of_state(slot, SlotState::Served));
         }
         encode(out, kind::SERVED_SLOTS, &[first.number(), last.number()], &[]);
-        Slot::new(last.number() + 1).map_or(Next::MovingSlot(Slot::default()), Next::ServedSlots)
+        Slot::new(last.number() + 1)
+            .map_or(NextRecord::MovingSlot(Slot::default()), NextRecord::ServedSlots)
     }
 
-    fn write_moving_slot(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+    fn write_moving_slot(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
         let Some((slot, state)) = self.ownership.migrating_slots_from(from).next() else {
-            return Next::ClockOffset(Slot::default());
+            return NextRecord::ClockOffset(Slot::default());
         };
         self.written_hash = self.written_hash.wrapping_add(hash_of_state(slot, state));
         match state {
             SlotState::Absent | SlotState::Served => {}
-            SlotState::Frozen { index: since } => {
-                encode(out, kind::FROZEN, &[slot.number()], &[since.0])
+            SlotState::Frozen { log_index: since } => {
+                encode(out, kind::FROZEN_SLOT, &[slot.number()], &[since.0])
             }
             SlotState::Arriving(Import { id: since, next, hash, is_final, round_done }) => {
                 encode(out, kind::IMPORTING, &[slot.number()], &[since.0, next, hash]);
                 out.push(
-                    (u8::from(is_final) * flag::FINAL) | (u8::from(round_done) * flag::COMPLETE),
+                    (u8::from(is_final) * flag::FINAL_ROUND)
+                        | (u8::from(round_done) * flag::ROUND_COMPLETE),
                 );
             }
         }
-        Slot::new(slot.number() + 1).map_or(Next::ClockOffset(Slot::default()), Next::MovingSlot)
+        Slot::new(slot.number() + 1)
+            .map_or(NextRecord::ClockOffset(Slot::default()), NextRecord::MovingSlot)
     }
 
-    fn write_clock_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+    fn write_clock_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
         let Some((slot, offset)) = self.clock_offsets.next_slot(from) else {
-            return Next::Session(0);
+            return NextRecord::Session(0);
         };
         self.written_hash = self.written_hash.wrapping_add(hash_of_offset(slot, offset));
         encode(out, kind::CLOCK_OFFSET, &[slot.number()], &[offset.cast_unsigned()]);
-        Slot::new(slot.number() + 1).map_or(Next::Session(0), Next::ClockOffset)
+        Slot::new(slot.number() + 1).map_or(NextRecord::Session(0), NextRecord::ClockOffset)
     }
 
-    fn write_session(&mut self, out: &mut Vec<u8>, at: usize) -> Next {
+    fn write_session(&mut self, out: &mut Vec<u8>, at: usize) -> NextRecord {
         let Some((id, session)) = self.sessions.get(at) else {
             self.sessions = SessionList::new();
-            return Next::Slot(0, 0);
+            return NextRecord::Slot(0, 0);
         };
         self.written_hash = self.written_hash.wrapping_add(session.recomputed_content_hash());
         let head = [id.0, session.last_use().0, session.lowest_sequence().0];
@@ -245,19 +246,19 @@ impl Snapshot {
             Some(owner) => {
                 encode(out, kind::OWNED_SESSION, &[], [head, owner.to_words()].as_flattened());
             }
-            None => encode(out, kind::SESSION, &[], &head),
+            None => encode(out, kind::SESSION_RECORD, &[], &head),
         }
         if is_planted(PlantedBug::SnapshotWithoutResults) {
-            Next::Session(at + 1)
+            NextRecord::Session(at + 1)
         } else {
-            Next::CachedResults(at, 0)
+            NextRecord::CachedResults(at, 0)
         }
     }
 
-    fn write_result(&self, out: &mut Vec<u8>, at: usize, from: usize) -> Next {
+    fn write_cached_result(&self, out: &mut Vec<u8>, at: usize, from: usize) -> NextRecord {
         let session = &self.sessions[at].1;
         let Some((place, sequence, result)) = session.result_from(from) else {
-            return Next::Session(at + 1);
+            return NextRecord::Session(at + 1);
         };
         encode(
             out,
@@ -271,17 +272,17 @@ impl Snapshot {
             out.push(kind::CACHED_REPLY);
             push_argument(out, reply);
         }
-        Next::CachedResults(at, place + 1)
+        NextRecord::CachedResults(at, place + 1)
     }
 
-    fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> Next {
+    fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> NextRecord {
         let (number, place) = (slot / PAGE_SLOTS, slot % PAGE_SLOTS);
-        let Some(page) = self.pages.get_mut(number) else { return Next::ScriptSource };
+        let Some(page) = self.pages.get_mut(number) else { return NextRecord::ScriptSource };
         match page.as_deref().and_then(|page| page.entry(place, from)) {
             Some(entry) => {
                 if from == 0 && self.value_progress == DiffCursor::default() {
                     let slot = u16::try_from(slot).expect("a page's slots are below SLOT_COUNT");
-                    encode(out, kind::SLOT, &[slot], &[]);
+                    encode(out, kind::SLOT_RECORD, &[slot], &[]);
                 }
                 // Each record of a split value repeats the key, so use larger records if the key is long.
                 let key_bytes = entry.key().len();
@@ -292,30 +293,30 @@ impl Snapshot {
                 let hash = entry.name().record_hash(form, &value, entry.meta());
                 self.written_hash = self.written_hash.wrapping_add(hash);
                 self.value_progress = rest.unwrap_or_default();
-                Next::Slot(slot, from + usize::from(rest.is_none()))
+                NextRecord::Slot(slot, from + usize::from(rest.is_none()))
             }
             None if page.is_none() || place + 1 == PAGE_SLOTS => {
                 *page = None::<Rc<Page>>;
                 self.overwritten_sizes.set(number, 0);
-                Next::Slot((number + 1) * PAGE_SLOTS, 0)
+                NextRecord::Slot((number + 1) * PAGE_SLOTS, 0)
             }
-            None => Next::Slot(slot + 1, 0),
+            None => NextRecord::Slot(slot + 1, 0),
         }
     }
 
-    fn write_script_source(&mut self, out: &mut Vec<u8>) -> Next {
-        let Some(source) = self.script_sources.pop_front() else { return Next::End };
+    fn write_script_source(&mut self, out: &mut Vec<u8>) -> NextRecord {
+        let Some(source) = self.script_sources.pop_front() else { return NextRecord::End };
         self.written_hash = self.written_hash.wrapping_add(sources::hash_of(&source));
         out.push(kind::SCRIPT_SOURCE);
         push_argument(out, &source);
-        Next::ScriptSource
+        NextRecord::ScriptSource
     }
 
-    fn write_end(&self, out: &mut Vec<u8>) -> Next {
+    fn write_end(&self, out: &mut Vec<u8>) -> NextRecord {
         let (written, held) = (self.written_hash, self.expected_hash);
         assert!(written == held, "{}: content changed by itself in memory", self.group);
         encode(out, kind::END, &[], &[self.session_count, self.key_count, self.state_hash]);
-        Next::Done
+        NextRecord::Done
     }
 }
 
@@ -342,7 +343,8 @@ fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Format, value: &[u8]) {
     out.extend_from_slice(value);
 }
 
-const _: () = assert!(PAGES * PAGE_SLOTS <= u16::MAX as usize, "a slot's number takes two bytes");
+const _: () =
+    assert!(PAGE_COUNT * PAGE_SLOTS <= u16::MAX as usize, "a slot's number takes two bytes");
 
 impl Machine {
     /// Takes a copy-on-write snapshot. The time is proportional to the number of sessions, not of keys.
@@ -355,12 +357,12 @@ impl Machine {
             hashes.into_iter().chain([ownership.hash(), clock_offsets.hash(), sources.hash()]);
         Snapshot {
             group: self.group(),
-            applied: self.last_applied(),
+            last_applied: self.last_applied(),
             key_count: tables.entry_count(),
             metadata: self.metadata().clone(),
             ownership,
             clock_offsets,
-            pages: tables.share_pages(),
+            pages: tables.snapshot_pages(),
             overwritten_sizes: RetainedMemory::default(),
             sessions: sessions.shared_list(),
             script_sources: sources.all_oldest_first(),
@@ -368,7 +370,7 @@ impl Machine {
             state_hash: self.state_hash(),
             expected_hash: hashes.fold(0, u64::wrapping_add),
             written_hash: 0,
-            next_record: Next::Header,
+            next_record: NextRecord::Header,
             value_progress: DiffCursor::default(),
         }
     }

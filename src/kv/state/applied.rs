@@ -1,4 +1,4 @@
-//! The last entry that is part of a state, and the version that it gives to the keys it changes.
+//! The last applied log entry, and the version number assigned to the keys that the entry changes.
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Term, WallTime};
 use sunstar_store::slots::LogContext;
@@ -8,15 +8,15 @@ use crate::planted::{PlantedBug, is_planted};
 
 /// The index, term and time of the last log entry applied to the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedEntry {
     /// The entry's index. Increases.
     pub(crate) index: Index,
     /// The entry's term. Never decreases.
     pub(crate) term: Term,
-    /// The latest time stamp so far. Never decreases.
+    /// The highest log entry timestamp so far. Never decreases.
     pub(crate) timestamp: WallTime,
-    /// The time by which keys expire: the latest time stamp or, in cluster version 1, the time of a group from which a slot
-    /// has come. Never decreases, and is not below `timestamp`.
+    /// The clock against which keys expire: the latest log timestamp or, in cluster version 1, the time of an imported
+    /// slot's source group. Never decreases, and is at least `timestamp`.
     pub(crate) clock: WallTime,
     /// The cluster version of the next entry. Never decreases.
     pub(crate) version: ClusterVersion,
@@ -34,9 +34,9 @@ pub(crate) fn index_of_version(group: GroupId, version: u64) -> Option<Index> {
     (index >> INDEX_BITS == 0).then_some(Index(index))
 }
 
-impl Applied {
-    /// Returns the time, the rules and the key version of this entry. From cluster version 2 on no other group gives
-    /// that key version, so a key that still has it has not changed, wherever its slot has been.
+impl AppliedEntry {
+    /// Returns this log entry's time, cluster version rules and key version. From cluster version 2 on, key versions
+    /// are unique across groups, so an equal version means an unchanged key even after a slot migration.
     pub(crate) fn entry_context(self, group: GroupId) -> LogContext {
         let rules = self.version.rules();
         let is_named =

@@ -1,7 +1,7 @@
-//! Long replies to reads, which wait here until their clients have fetched them.
+//! Buffers long replies to reads until their clients have fetched them.
 //!
-//! They are no part of the state: only the replica that has read keeps them. A client that finds its reply gone reads
-//! again. A token names a reply by its content, so a client that turns to another replica gets the same bytes or none.
+//! The replies are not replicated. If a reply is gone, its client repeats the read. A reply's token is derived from its
+//! content, so a client that switches to another replica gets the same bytes or none.
 
 use sunstar_base::stage::{Handle, Owner, Token};
 
@@ -44,7 +44,7 @@ impl LongReplies {
         true
     }
 
-    /// Appends up to `length` bytes from `offset` on to `out`. Returns whether the reply is here.
+    /// Appends up to `length` bytes of a buffered reply from `offset` on to `out`. Returns whether the reply was found.
     pub(crate) fn fetch(
         &mut self,
         token: &Token,
@@ -76,7 +76,6 @@ impl LongReplies {
     }
 }
 
-/// Returns the handle by which a client fetches a long reply.
 pub(crate) fn reply_handle(owner: Owner, parts: &ReplyParts) -> Handle {
     let [first, second] = parts.hash().map(u64::to_le_bytes);
     let token = [owner, first, second].as_flattened().try_into().expect("three words");

@@ -10,7 +10,6 @@ use sunstar_base::Bytes;
 use sunstar_base::limits::ANNEX_MAX;
 use sunstar_store::encoding::content_hash;
 
-/// Seed of the metadata's hash.
 const HASH_SEED: u64 = 0x6d1f_0b83_c25e_97a4;
 
 /// The bytes of each record of metadata in a snapshot, except the last.
@@ -45,7 +44,6 @@ impl Metadata {
         self.hash
     }
 
-    /// Returns the hash, computed anew from the bytes.
     pub(crate) fn recomputed_hash(&self) -> u64 {
         hash_of(&self.bytes)
     }

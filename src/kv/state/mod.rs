@@ -35,10 +35,10 @@ pub(crate) struct State {
     pub(crate) sources: ScriptSources,
     /// The script sources that this replica has received in reads.
     pub(crate) read_script_sources: RefCell<ScriptSources>,
-    /// The keyspace hits and misses since the host last collected them.
+    /// The keyspace hits and misses since the server last collected them.
     pub(crate) lookups: Cell<LookupCounts>,
     pub(crate) script_notes: RefCell<ScriptActivity>,
-    /// Calls that have used keys of several slots, since the host last asked. Only for statistics.
+    /// The number of calls that used keys of several slots since the count was last taken. Only for statistics.
     pub(crate) multi_slot_calls: Cell<u64>,
     /// The token and reply of each waiter that the current entry has served.
     pub(crate) wakeups: Vec<(u64, Vec<u8>)>,
@@ -49,7 +49,6 @@ pub(crate) struct State {
     pub(crate) over_limit_scripts: Vec<u64>,
     /// The count of random numbers drawn by reads, so that two reads at the same log index differ.
     pub(crate) random_draw_count: Cell<u64>,
-    /// The memory budget of a read.
     pub(crate) read_budget: Budget,
     /// The number of reads on this node that may hold unpacked streams at once, and so share `read_budget`.
     pub(crate) reads_sharing_budget: usize,
@@ -64,7 +63,6 @@ pub(crate) struct State {
     pub(crate) remote_size_and_growth: (u64, i64),
 }
 
-/// A savepoint to which a running call can roll back.
 pub(crate) struct CallSavepoint {
     tables: Savepoint,
     wakeup_count: usize,
@@ -72,7 +70,6 @@ pub(crate) struct CallSavepoint {
 }
 
 impl State {
-    /// Returns a state without keys that serves these slots.
     pub(crate) fn new(served: &SlotSet) -> Self {
         Self::from_tables(SlotTables::new(Ownership::new(served)))
     }
@@ -109,7 +106,7 @@ impl State {
     /// Returns the size of the data that a call can access, in bytes.
     #[inline]
     pub(crate) const fn data_bytes(&self) -> u64 {
-        self.tables.bytes() + self.remote_size_and_growth.0
+        self.tables.memory() + self.remote_size_and_growth.0
     }
 
     /// Returns the size of the data that a call can access, as counted by [`SlotTables::v3_memory_bytes`].
@@ -127,7 +124,7 @@ impl State {
         }
     }
 
-    /// Undoes everything since `savepoint`. The call goes on.
+    /// Undoes all changes since `savepoint`, without ending the running call.
     pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
         self.tables.roll_back(savepoint.tables);
         self.wakeups.truncate(savepoint.wakeup_count);

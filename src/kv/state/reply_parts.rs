@@ -1,11 +1,10 @@
-//! The finished parts of a long reply. It is never one buffer, which would be copied whenever it grows, and it holds long
-//! strings by reference.
+//! Stores a long reply as a list of segments, which avoids reallocating one large buffer and copying long strings.
 
 use std::ops::Range;
 
 use sunstar_meter as meter;
 use sunstar_store::encoding::content_hash;
-use sunstar_store::string::{LongString, Text};
+use sunstar_store::string::{LongString, StrRef};
 
 /// A long reply, stored as a sequence of byte segments.
 #[derive(Default)]
@@ -24,10 +23,10 @@ enum ReplyPart {
 
 impl ReplyPart {
     /// Returns the string that backs this reply segment, and the segment's range in it.
-    fn text(&self) -> (Text<'_>, Range<usize>) {
+    fn text(&self) -> (StrRef<'_>, Range<usize>) {
         match self {
-            Self::Owned(bytes) => (Text::Short(bytes), 0..bytes.len()),
-            Self::Shared(string, range) => (Text::Long(string), range.clone()),
+            Self::Owned(bytes) => (StrRef::Short(bytes), 0..bytes.len()),
+            Self::Shared(string, range) => (StrRef::Long(string), range.clone()),
         }
     }
 }
@@ -64,7 +63,6 @@ impl ReplyParts {
         }
     }
 
-    /// Shortens the reply to `length` bytes.
     pub(crate) fn truncate(&mut self, length: usize) {
         while self.len > length
             && let Some((start, part)) = self.parts.pop()

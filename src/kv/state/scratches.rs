@@ -18,7 +18,6 @@ const SCRATCH_TTL_MS: u64 = 30_000;
 pub(crate) struct ScratchCopies {
     /// The scratch copies by their gateway-assigned IDs, each with the end of its lease.
     by_id: BTreeMap<u64, (Box<ScratchCopy>, u64)>,
-    /// The sum of the copies' `bytes`.
     bytes: u64,
     next_sweep_ms: u64,
 }
@@ -50,7 +49,7 @@ impl ScratchCopies {
         let (now_ms, mut own) = (keys.read_time_ms(), RetainedMemory::default());
         self.expire(now_ms);
         if let Some(tables) = &scratch.tables {
-            own.measure(&tables.share_pages(), keys, 0..SNAPSHOT_PAGES);
+            own.measure_pages(&tables.snapshot_pages(), keys, 0..SNAPSHOT_PAGES);
         }
         scratch.bytes =
             own.bytes() + (scratch.last_response.len() + scratch.query_fragments.len()) as u64;
@@ -63,12 +62,11 @@ impl ScratchCopies {
         self.by_id.is_empty()
     }
 
-    /// Returns about how much memory the copies take beside the keys.
+    /// Estimates the memory that the temporary copies do not share with the real keys.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Frees the copies whose leases have ended.
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {
         if !self.by_id.is_empty() && now_ms >= self.next_sweep_ms {

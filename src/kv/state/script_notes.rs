@@ -20,7 +20,6 @@ pub(crate) struct ScriptActivity {
     pub(crate) last_script_stop: ScriptStopTime,
 }
 
-/// When a script was last stopped at its limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ScriptStopTime {
     #[default]
@@ -37,7 +36,6 @@ impl ScriptActivity {
         add(&mut self.running_counts, (command, 1, has_failed.into()));
     }
 
-    /// Returns the bytes that further events may take.
     pub(crate) const fn remaining_bytes(&self) -> usize {
         EVENT_BYTES_MAX.saturating_sub(self.events.len())
     }

@@ -34,33 +34,27 @@ pub(crate) struct SavedResult {
     pub(crate) number: i64,
     /// The entry in which the command was executed.
     pub(crate) index: Index,
-    /// The command's position within its log entry.
     pub(crate) position: u32,
-    /// The result's [`Answer::status`].
     pub(crate) status: Status,
 }
 
 impl SavedResult {
-    /// Returns the answer to the command, when it is executed or when it is `repeated`.
+    /// Builds the command's answer. `duplicate` is whether the command is a retry of one already executed.
     pub(crate) const fn answer(self, duplicate: bool) -> Answer {
         let logged_at = Position { index: self.index, position: self.position };
         Answer { status: self.status, number: self.number, logged_at, duplicate, reply: None }
     }
 }
 
-/// The result of looking up a sequence number in a session.
 pub(crate) enum Lookup {
     /// The sequence has not been executed yet.
     New,
-    /// The sequence was executed, with this result.
     Executed(SavedResult),
     /// The sequence number is below the session's window, so its result was discarded.
     Forgotten,
-    /// The sequence number is above the session's window.
     WindowExceeded,
 }
 
-/// One client's session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Session {
     /// The session's ID; never changes.
@@ -88,7 +82,6 @@ impl Session {
         Self { id, last_use, lowest: lowest.max(Sequence(1)), ..Self::default() }
     }
 
-    /// Returns the session with its owner set to `owner`.
     pub(crate) fn with_owner(self, owner: Option<SessionOwner>) -> Self {
         Self { owner, ..self }
     }
@@ -220,7 +213,6 @@ impl Session {
         dropped
     }
 
-    /// Returns the hash of the session's state, including its cached results.
     fn content_hash(&self) -> u64 {
         let head = [self.last_use.0, self.lowest.0];
         let seed =
@@ -228,7 +220,6 @@ impl Session {
         content_hash::of_words(seed, &head).wrapping_add(self.results_hash)
     }
 
-    /// Returns the session's hash, computed anew from every result.
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
         let hashes = self.results.iter().enumerate().filter_map(|(offset, result)| {
             let sequence = Sequence(self.lowest.0 + offset as u64);
@@ -257,14 +248,14 @@ const fn reply_cost(reply: &[u8]) -> u64 {
     reply.len() as u64 + 64
 }
 
-/// A session, as operators see it.
+/// A summary of a session, for display to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionView {
     /// The session's ID.
     pub id: SessionId,
     /// The log time of the session's last batch.
     pub last_use: WallTime,
-    /// The lowest sequence that the session remembers.
+    /// The lowest sequence number whose result the session still caches.
     pub lowest_sequence: Sequence,
     /// How many results the session remembers.
     pub result_count: u64,
@@ -276,16 +267,13 @@ pub(crate) type SessionList = Vec<(SessionId, Rc<Session>)>;
 /// The running totals over all sessions. Code that changes a session must update them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SessionTotals {
-    /// The sum of the sessions' window lengths.
     window_len: u64,
-    /// The bytes of the sessions' replies.
     reply_bytes: u64,
     /// The sum of the sessions' hashes.
     hash: u64,
 }
 
 impl SessionTotals {
-    /// Caches a result in `session` and updates the totals.
     #[inline]
     pub(crate) fn cache_result(
         &mut self,
@@ -299,7 +287,6 @@ impl SessionTotals {
         self.hash = self.hash.wrapping_add(gained);
     }
 
-    /// Caches a reply in `session` and updates the totals.
     #[inline]
     pub(crate) fn cache_reply(
         &mut self,
@@ -326,7 +313,6 @@ impl SessionTotals {
     }
 }
 
-/// All sessions of a group.
 #[derive(Default)]
 pub(crate) struct Sessions {
     /// The sessions, ascending by id; new ids are always the highest. At most `SESSIONS_MAX`.
@@ -376,7 +362,6 @@ impl Sessions {
         self.list.push((id, Rc::new(session)));
     }
 
-    /// Closes a session, if it is open.
     pub(crate) fn close(&mut self, id: SessionId) {
         if let Some(position) = self.position(id) {
             let (_, session) = self.list.remove(position);
@@ -418,7 +403,6 @@ impl Sessions {
         Some((Rc::make_mut(session), &mut self.totals))
     }
 
-    /// Returns the highest id of an open session.
     pub(crate) fn highest_id(&self) -> Option<SessionId> {
         self.list.last().map(|&(id, _)| id)
     }
@@ -433,7 +417,6 @@ impl Sessions {
         })
     }
 
-    /// Returns how many sessions are open.
     pub(crate) const fn len(&self) -> usize {
         self.list.len()
     }
@@ -449,12 +432,10 @@ impl Sessions {
         self.bytes() - self.position(id).map_or(0, |position| self.list[position].1.bytes())
     }
 
-    /// Returns the hash of all sessions and their cached results.
     pub(crate) const fn content_hash(&self) -> u64 {
         self.totals.hash
     }
 
-    /// Returns the hash of all sessions, computed anew from each of them.
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
         let hashes = self.list.iter().map(|(_, session)| session.recomputed_content_hash());
         hashes.fold(0, u64::wrapping_add)

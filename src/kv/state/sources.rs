@@ -10,11 +10,10 @@ use std::rc::Rc;
 use sunstar_base::sources::Name;
 use sunstar_store::encoding::content_hash;
 
-/// The most bytes of all sources of a group, each counted with `OVERHEAD`.
+/// The limit on the total size of a group's cached script sources, counting `ENTRY_OVERHEAD_BYTES` for each.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 
-/// The size limit of a cached script source, in bytes.
 const SCRIPT_SOURCE_BYTES_MAX: usize = 2 << 20;
 
 const HASH_SEED: u64 = 0x31c7_a95e_40d8_6b2f;
@@ -53,7 +52,6 @@ impl ScriptSources {
         }
     }
 
-    /// Returns all sources, oldest first.
     pub(crate) fn all_oldest_first(&self) -> VecDeque<Rc<[u8]>> {
         self.insertion_order.iter().map(|name| self.by_sha1[name].clone()).collect()
     }

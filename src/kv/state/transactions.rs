@@ -1,4 +1,4 @@
-//! Reads the records of transactions across groups, which the store indexes only by their names.
+//! Decodes the prepare and decision records of cross-group transactions, which the store indexes only by name.
 
 use sunstar_base::Slot;
 use sunstar_store::slots::SlotTables;
@@ -6,7 +6,7 @@ use sunstar_store::table::Entry;
 use sunstar_txn::encoding::take_word;
 use sunstar_txn::{Transaction, Unfinished};
 
-/// Returns the transaction with which the record of a prepare or a decision begins.
+/// Decodes the transaction header at the start of a prepare record or decision record.
 pub(crate) fn transaction_of(record: &Entry) -> Option<Transaction> {
     let text = record.text()?;
     Transaction::take(&mut text.blocks(0..text.len().min(Transaction::BYTES)).next()?)
@@ -20,7 +20,7 @@ pub(crate) fn is_lease_expired(tables: &SlotTables, slot: Slot, record: &Entry) 
 }
 
 /// Returns the prepared transactions and decisions in the slots that the group owns.
-pub(crate) fn unfinished(tables: &SlotTables) -> impl Iterator<Item = Unfinished> {
+pub(crate) fn unfinished_txns(tables: &SlotTables) -> impl Iterator<Item = Unfinished> {
     let owned = tables.unfinished_records().filter(|(slots, ..)| tables.owns(*slots.start()));
     owned.filter_map(|(slots, is_prepared, record)| {
         let held = is_prepared.then_some(*slots.start());

@@ -5,15 +5,15 @@ use sunstar_rdb::StreamId;
 use sunstar_store::encoding::{Reader, UnexpectedEnd};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
-use sunstar_store::table::records::WAITER;
+use sunstar_store::table::records::WAITER_PREFIX;
 
 /// A blocked client that waits, or has been served and has not collected its reply. Times are the slot's, in milliseconds.
 #[derive(Default)]
 pub(crate) struct Waiter {
     pub(crate) deadline: u64,
-    /// The waiter may be served only before the time `lease`, and only while the group and term match `leadership`.
-    pub(crate) lease: u64,
-    pub(crate) leadership: u64,
+    /// The lease under which the blocked client may be served: its end time, and the group and term that granted it.
+    pub(crate) lease_end: u64,
+    pub(crate) leader_term: u64,
     /// The IDs of the wait queues that the waiter is in; empty once it is served.
     pub(crate) queues: Vec<u64>,
     /// The IDs after which `XREAD` reads its streams. They keep what `$` meant when the wait began.
@@ -24,7 +24,7 @@ pub(crate) struct Waiter {
     /// The waiter's reply. Empty until it is served.
     pub(crate) reply: Vec<u8>,
     /// The key that the waiter was served from, if the cluster version can push elements back.
-    pub(crate) source: Option<PopOrigin>,
+    pub(crate) origin: Option<PopOrigin>,
 }
 
 /// The state of the key that a waiter popped from: enough to push its elements back.
@@ -36,7 +36,7 @@ pub(crate) struct PopOrigin {
     pub(crate) order: PopOrder,
 }
 
-/// Orders the pops of a slot: the slot's time, the entry's index, and the place within the entry.
+/// A sort key for a slot's pops: the slot's time, the log index, and the position within the log entry.
 pub(crate) type PopOrder = [u64; 3];
 
 /// The flag, stored in a waiter record's command length, that a [`PopOrigin`] follows.
@@ -54,7 +54,7 @@ pub(crate) struct PausedQueue {
 }
 
 pub(crate) fn record_name(id: &[u8]) -> Vec<u8> {
-    [&[WAITER], id].concat()
+    [&[WAITER_PREFIX], id].concat()
 }
 
 pub(crate) fn wakeup_token(name: &[u8]) -> u64 {
@@ -62,9 +62,8 @@ pub(crate) fn wakeup_token(name: &[u8]) -> u64 {
 }
 
 impl Waiter {
-    /// Returns the waiter whose record has this name.
     pub(crate) fn find(tables: &SlotTables, slot: Slot, name: &[u8]) -> Option<Self> {
-        Self::decode(&tables.live(slot, Name::of_record(name))?.text()?.bytes()).ok()
+        Self::decode(&tables.live_entry(slot, Name::of_record(name))?.text()?.bytes()).ok()
     }
 
     pub(crate) const fn has_joined_transaction(&self) -> bool {
@@ -73,7 +72,7 @@ impl Waiter {
 
     /// Returns whether the waiter, whose record is in `slot`, may be served now.
     pub(crate) fn has_lease(&self, tables: &SlotTables, slot: Slot) -> bool {
-        tables.now_ms(slot) < self.lease && self.leadership == tables.context().leader_term_id
+        tables.now_ms(slot) < self.lease_end && self.leader_term == tables.context().leader_term_id
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -81,10 +80,10 @@ impl Waiter {
             [self.queues.len(), self.stream_ids.len(), self.call.len()].map(|count| count as u64);
         let seat = (!self.join.is_empty()).then_some(self.join.len() as u64);
         let call =
-            call | self.source.map_or(0, |_| HAS_POP_ORIGIN) | seat.map_or(0, |_| HAS_JOIN_INFO);
-        let head = [self.deadline, self.lease, self.leadership, lines, positions, call];
+            call | self.origin.map_or(0, |_| HAS_POP_ORIGIN) | seat.map_or(0, |_| HAS_JOIN_INFO);
+        let head = [self.deadline, self.lease_end, self.leader_term, lines, positions, call];
         let source = self
-            .source
+            .origin
             .map(|PopOrigin { queue, expiry, order: [a, b, c] }| [queue, expiry, a, b, c]);
         let words = head.iter().chain(source.iter().flatten()).chain(&self.queues);
         let words = words.flat_map(|word| word.to_le_bytes());
@@ -95,12 +94,12 @@ impl Waiter {
 
     fn decode(bytes: &[u8]) -> Result<Self, UnexpectedEnd> {
         let mut reader = Reader(bytes);
-        let (deadline, lease, leadership) = (reader.u64()?, reader.u64()?, reader.u64()?);
+        let (deadline, lease_end, leader_term) = (reader.u64()?, reader.u64()?, reader.u64()?);
         let (queues, stream_ids, call) = (reader.u64()?, reader.u64()?, reader.u64()?);
-        let mut source = None;
+        let mut origin = None;
         if call & HAS_POP_ORIGIN != 0 {
             let (queue, expiry) = (reader.u64()?, reader.u64()?);
-            source = Some(PopOrigin {
+            origin = Some(PopOrigin {
                 queue,
                 expiry,
                 order: [reader.u64()?, reader.u64()?, reader.u64()?],
@@ -115,6 +114,6 @@ impl Waiter {
         };
         let (join, call) = (take(join)?, take(call & !(HAS_POP_ORIGIN | HAS_JOIN_INFO))?);
         let reply = reader.0.to_vec();
-        Ok(Self { deadline, lease, leadership, queues, stream_ids, join, call, reply, source })
+        Ok(Self { deadline, lease_end, leader_term, queues, stream_ids, join, call, reply, origin })
     }
 }

@@ -6,11 +6,9 @@ use std::ops::Range;
 use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_wire::resp::{Protocol, ReadError, Reader, Writer};
 
-/// A command whose reply is awaited.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingRequest {
     pub(super) kind: RequestKind,
-    /// When the request times out.
     pub(super) deadline: Time,
     /// The number of `MOVED` replies that the request has received.
     pub(super) redirects: u8,
@@ -22,7 +20,6 @@ pub(super) enum RequestKind {
     Login,
     /// `PING`, or `CLUSTER SLOTS` in cluster mode.
     Probe,
-    /// A benchmark command.
     Command {
         ticket: u64,
         slot: Slot,
@@ -34,16 +31,16 @@ pub(super) enum RequestKind {
 /// A command waiting to be sent to another server, or on a new connection.
 #[derive(Debug)]
 pub(super) struct QueuedRetry {
-    pub(super) pending: PendingRequest,
+    pub(super) pending_request: PendingRequest,
     /// The RESP-encoded command.
     pub(super) request: Vec<u8>,
 }
 
 impl QueuedRetry {
-    pub(super) fn new(pending: PendingRequest, arguments: &[&[u8]]) -> Self {
+    pub(super) fn new(pending_request: PendingRequest, arguments: &[&[u8]]) -> Self {
         let mut request = Vec::new();
         write_request(arguments, &mut request);
-        Self { pending, request }
+        Self { pending_request, request }
     }
 }
 
@@ -58,9 +55,9 @@ fn write_request(arguments: &[&[u8]], out: &mut Vec<u8>) {
 /// A reply and its request. The byte ranges are valid only until the link is next modified.
 #[derive(Debug)]
 pub(super) struct Reply {
-    pub(super) pending: PendingRequest,
+    pub(super) pending_request: PendingRequest,
     /// The request's range in the link's send buffer.
-    request: Range<usize>,
+    request_range: Range<usize>,
     /// The reply's range in the link's receive buffer.
     bytes: Range<usize>,
 }
@@ -73,13 +70,13 @@ pub(super) struct Link {
     pub(super) connection: Option<ConnectionId>,
     pub(super) is_send_queued: bool,
     /// The encoded requests, starting with the oldest unanswered one.
-    requests: ByteQueue,
-    /// The number of bytes of `requests` that have been sent.
+    send_buffer: ByteQueue,
+    /// The number of bytes of the send buffer that have been sent.
     sent_bytes: usize,
     /// The unanswered requests, each with its encoded length.
-    pending: VecDeque<(PendingRequest, usize)>,
+    pending_requests: VecDeque<(PendingRequest, usize)>,
     /// The received bytes, starting with the first unprocessed reply.
-    received: ByteQueue,
+    receive_buffer: ByteQueue,
 }
 
 impl Link {
@@ -89,20 +86,19 @@ impl Link {
 
     /// Encodes a command and queues it for sending.
     pub(super) fn enqueue(&mut self, awaited: PendingRequest, arguments: &[&[u8]]) {
-        let requests = self.requests.append_buffer();
+        let requests = self.send_buffer.append_buffer();
         let before = requests.len();
         write_request(arguments, requests);
-        self.pending.push_back((awaited, requests.len() - before));
+        self.pending_requests.push_back((awaited, requests.len() - before));
     }
 
-    /// Queues an already encoded command for a retry.
     pub(super) fn enqueue_retry(&mut self, stray: &QueuedRetry) {
-        self.requests.append_buffer().extend_from_slice(&stray.request);
-        self.pending.push_back((stray.pending, stray.request.len()));
+        self.send_buffer.append_buffer().extend_from_slice(&stray.request);
+        self.pending_requests.push_back((stray.pending_request, stray.request.len()));
     }
 
     pub(super) fn unsent(&self) -> &[u8] {
-        &self.requests.unconsumed()[self.sent_bytes..]
+        &self.send_buffer.unconsumed()[self.sent_bytes..]
     }
 
     /// Marks the first `count` bytes of `unsent` as sent.
@@ -112,11 +108,11 @@ impl Link {
 
     /// Returns the deadline of the oldest unanswered request, behind which all later ones wait.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.pending.front().map(|(awaited, _)| awaited.deadline)
+        self.pending_requests.front().map(|(awaited, _)| awaited.deadline)
     }
 
     pub(super) fn receive(&mut self, bytes: &[u8]) {
-        self.received.append_buffer().extend_from_slice(bytes);
+        self.receive_buffer.append_buffer().extend_from_slice(bytes);
     }
 
     /// Returns the next reply, if it has been received completely.
@@ -124,34 +120,34 @@ impl Link {
     /// # Errors
     /// If the data is malformed, or answers no request that was sent.
     pub(super) fn next_reply(&mut self) -> Result<Option<Reply>, ReadError> {
-        let length = match Reader::new(self.received.unconsumed()).value() {
+        let length = match Reader::new(self.receive_buffer.unconsumed()).value() {
             Err(ReadError::Incomplete) => return Ok(None),
             reply => reply?.len(),
         };
-        let asked = self.pending.pop_front_if(|(_, request)| *request <= self.sent_bytes);
-        let (pending, request) = asked.ok_or(ReadError::Malformed(0))?;
+        let asked = self.pending_requests.pop_front_if(|(_, request)| *request <= self.sent_bytes);
+        let (pending_request, request) = asked.ok_or(ReadError::Malformed(0))?;
         self.sent_bytes -= request;
-        let (request, bytes) = (self.requests.take(request), self.received.take(length));
-        Ok(Some(Reply { pending, request, bytes }))
+        let (request, bytes) = (self.send_buffer.take(request), self.receive_buffer.take(length));
+        Ok(Some(Reply { pending_request, request_range: request, bytes }))
     }
 
     pub(super) fn reply_bytes(&self, reply: &Reply) -> &[u8] {
-        &self.received.bytes[reply.bytes.clone()]
+        &self.receive_buffer.bytes[reply.bytes.clone()]
     }
 
     /// Copies the request that `reply` answers, so that it can be retried.
     pub(super) fn copy_for_retry(&self, reply: &Reply) -> QueuedRetry {
-        let request = self.requests.bytes[reply.request.clone()].to_vec();
-        QueuedRetry { pending: reply.pending, request }
+        let request = self.send_buffer.bytes[reply.request_range.clone()].to_vec();
+        QueuedRetry { pending_request: reply.pending_request, request }
     }
 
     /// Resets the link after a disconnect. Returns each unanswered request, and whether any of its bytes were sent.
     pub(super) fn reset(&mut self) -> Vec<(QueuedRetry, bool)> {
-        let mut lost = Vec::with_capacity(self.pending.len());
-        let (mut requests, mut sent) = (self.requests.unconsumed(), self.sent_bytes);
-        for (pending, length) in self.pending.drain(..) {
+        let mut lost = Vec::with_capacity(self.pending_requests.len());
+        let (mut requests, mut sent) = (self.send_buffer.unconsumed(), self.sent_bytes);
+        for (pending_request, length) in self.pending_requests.drain(..) {
             let (request, rest) = requests.split_at(length);
-            lost.push((QueuedRetry { pending, request: request.to_vec() }, sent > 0));
+            lost.push((QueuedRetry { pending_request, request: request.to_vec() }, sent > 0));
             requests = rest;
             sent = sent.saturating_sub(length);
         }
@@ -160,11 +156,9 @@ impl Link {
     }
 }
 
-/// A FIFO byte buffer.
 #[derive(Debug, Default)]
 struct ByteQueue {
     bytes: Vec<u8>,
-    /// The number of bytes already consumed from the front.
     consumed: usize,
 }
 
@@ -227,7 +221,7 @@ mod tests {
                 replies.drain(..count);
                 while let Some(reply) = link.next_reply().expect("well formed") {
                     let number = answered.to_string();
-                    assert_eq!(reply.pending.deadline, Time(answered));
+                    assert_eq!(reply.pending_request.deadline, Time(answered));
                     assert!(
                         link.reply_bytes(&reply)
                             .starts_with(format!("*2\r\n:{number}\r").as_bytes())
@@ -238,7 +232,11 @@ mod tests {
                 }
             }
         }
-        assert!(link.requests.bytes.len() < 2 * CONSUMED_MAX, "{}", link.requests.bytes.len());
+        assert!(
+            link.send_buffer.bytes.len() < 2 * CONSUMED_MAX,
+            "{}",
+            link.send_buffer.bytes.len()
+        );
     }
 
     #[test]

@@ -18,18 +18,18 @@ pub(crate) struct SlotRange {
 /// If the reply is malformed.
 pub(crate) fn parse_slots(reply: &[u8], asked: &str) -> Result<Vec<SlotRange>, ReadError> {
     let reader = &mut Reader::new(reply);
-    let count = array(reader)?;
+    let count = read_array_len(reader)?;
     let mut runs = Vec::new();
     for _ in 0..count {
-        let parts = array(reader)?;
-        let (first, last) = (slot(reader)?, slot(reader)?);
-        let server = array(reader)?;
+        let parts = read_array_len(reader)?;
+        let (first, last) = (read_slot(reader)?, read_slot(reader)?);
+        let server = read_array_len(reader)?;
         let host = match reader.token()? {
             Token::Bulk(host) => String::from_utf8_lossy(host).into_owned(),
             Token::Null | Token::NullArray => String::new(),
             _ => return Err(reader.malformed()),
         };
-        let port = integer(reader)?;
+        let port = read_integer(reader)?;
         let rest = server.checked_sub(2).zip(parts.checked_sub(3));
         let (of_server, others) = rest.ok_or(reader.malformed())?;
         for _ in 0..of_server + others {
@@ -58,18 +58,18 @@ fn address_of(host: &str, port: &str, asked: &str) -> String {
     }
 }
 
-fn array(reader: &mut Reader<'_>) -> Result<usize, ReadError> {
+fn read_array_len(reader: &mut Reader<'_>) -> Result<usize, ReadError> {
     let Token::Array(count) = reader.token()? else { return Err(reader.malformed()) };
     Ok(count)
 }
 
-fn integer(reader: &mut Reader<'_>) -> Result<i64, ReadError> {
+fn read_integer(reader: &mut Reader<'_>) -> Result<i64, ReadError> {
     let Token::Integer(number) = reader.token()? else { return Err(reader.malformed()) };
     Ok(number)
 }
 
-fn slot(reader: &mut Reader<'_>) -> Result<u16, ReadError> {
-    let number = u16::try_from(integer(reader)?).ok().filter(|&number| number < SLOT_COUNT);
+fn read_slot(reader: &mut Reader<'_>) -> Result<u16, ReadError> {
+    let number = u16::try_from(read_integer(reader)?).ok().filter(|&number| number < SLOT_COUNT);
     number.ok_or(reader.malformed())
 }
 
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     /// A `CLUSTER SLOTS` reply from Redis 7, with addresses, node IDs and extra metadata.
-    const REPLY: &[u8] =
+    const SAMPLE: &[u8] =
         b"*2\r\n*4\r\n:0\r\n:99\r\n*4\r\n$9\r\n127.0.0.1\r\n:30001\r\n$2\r\nid\r\n\
         *2\r\n$8\r\nhostname\r\n$1\r\na\r\n*4\r\n$9\r\n127.0.0.1\r\n:30004\r\n$2\r\nid\r\n*0\r\n\
         *3\r\n:100\r\n:16383\r\n*4\r\n$0\r\n\r\n:30002\r\n$2\r\nid\r\n*0\r\n";
@@ -88,8 +88,8 @@ mod tests {
         let run =
             |first, last, address: &str| SlotRange { first, last, address: address.to_owned() };
         let runs = vec![run(0, 99, "127.0.0.1:30001"), run(100, 16_383, "here:30002")];
-        assert_eq!(parse_slots(REPLY, "here:7000"), Ok(runs));
-        assert!((0..REPLY.len()).all(|end| parse_slots(&REPLY[..end], "here:7000").is_err()));
+        assert_eq!(parse_slots(SAMPLE, "here:7000"), Ok(runs));
+        assert!((0..SAMPLE.len()).all(|end| parse_slots(&SAMPLE[..end], "here:7000").is_err()));
         assert!(parse_slots(b"*1\r\n*1\r\n:0\r\n", "here:7000").is_err());
     }
 

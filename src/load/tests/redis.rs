@@ -9,28 +9,24 @@ use std::thread::JoinHandle;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use sunstar_base::{SLOT_COUNT, Slot};
-use sunstar_wire::resp::{Limits, Protocol, RequestParser, Step, Writer};
+use sunstar_wire::resp::{Limits, ParseStep, Protocol, RequestParser, Writer};
 
-/// The shared data and configuration of the fake Redis servers.
 #[derive(Debug, Default)]
-pub(super) struct Redis {
+pub(super) struct FakeRedis {
     pub(super) store: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The listen addresses. Several form a cluster, with the slots divided evenly.
     pub(super) addresses: Vec<String>,
     /// Closes a connection after this many commands, executing the last without replying. 0 means never.
     pub(super) commands_per_connection: usize,
-    /// The number of `CLUSTER SLOTS` replies sent.
     pub(super) slot_map_replies: usize,
-    /// The number of `MOVED` replies sent.
     pub(super) moved_replies: usize,
 }
 
-/// A handle to the running fake servers.
 pub(super) struct RunningServers {
     pub(super) addresses: Vec<String>,
     /// A socket that is closed to stop the server thread.
-    stop: UnixStream,
-    thread: JoinHandle<Redis>,
+    stop_socket: UnixStream,
+    thread: JoinHandle<FakeRedis>,
 }
 
 struct Connection {
@@ -39,31 +35,31 @@ struct Connection {
     server: usize,
     parser: RequestParser,
     received: Vec<u8>,
-    commands: usize,
+    command_count: usize,
 }
 
 impl RunningServers {
     #[expect(clippy::disallowed_methods, reason = "servers of their own beside the test")]
-    pub(super) fn start(servers: usize, redis: Redis) -> Self {
+    pub(super) fn start(servers: usize, redis: FakeRedis) -> Self {
         let listeners: Vec<TcpListener> =
             (0..servers).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
         let address =
             |listener: &TcpListener| listener.local_addr().expect("bound above").to_string();
         let addresses: Vec<String> = listeners.iter().map(address).collect();
-        let redis = Redis { addresses: addresses.clone(), ..redis };
-        let (stop, stopped) = UnixStream::pair().expect("two descriptors");
+        let redis = FakeRedis { addresses: addresses.clone(), ..redis };
+        let (stop_socket, stopped) = UnixStream::pair().expect("two descriptors");
         let thread = std::thread::spawn(move || serve(redis, &listeners, &stopped));
-        Self { addresses, stop, thread }
+        Self { addresses, stop_socket, thread }
     }
 
     /// Stops the servers and returns their state.
-    pub(super) fn stop(self) -> Redis {
-        drop(self.stop);
+    pub(super) fn stop(self) -> FakeRedis {
+        drop(self.stop_socket);
         self.thread.join().expect("the servers do not panic")
     }
 }
 
-fn serve(mut redis: Redis, listeners: &[TcpListener], stopped: &UnixStream) -> Redis {
+fn serve(mut redis: FakeRedis, listeners: &[TcpListener], stopped: &UnixStream) -> FakeRedis {
     let mut connections: Vec<Connection> = Vec::new();
     loop {
         let mut waiting: Vec<PollFd<'_>> = vec![PollFd::new(stopped, PollFlags::IN)];
@@ -81,7 +77,7 @@ fn serve(mut redis: Redis, listeners: &[TcpListener], stopped: &UnixStream) -> R
         let mut is_ready = ready[1 + listeners.len()..].iter();
         connections.retain_mut(|connection| {
             let is_ready = *is_ready.next().expect("one for each");
-            !is_ready || connection.answer(&mut redis).unwrap_or(false)
+            !is_ready || connection.serve_commands(&mut redis).unwrap_or(false)
         });
         for (server, listener) in listeners.iter().enumerate().filter(|(at, _)| ready[1 + at]) {
             let (stream, _) = listener.accept().expect("accepts");
@@ -91,7 +87,7 @@ fn serve(mut redis: Redis, listeners: &[TcpListener], stopped: &UnixStream) -> R
                 server,
                 parser,
                 received: Vec::new(),
-                commands: 0,
+                command_count: 0,
             });
         }
     }
@@ -99,7 +95,7 @@ fn serve(mut redis: Redis, listeners: &[TcpListener], stopped: &UnixStream) -> R
 
 impl Connection {
     /// Reads commands and replies to them. Returns false once the connection is closed.
-    fn answer(&mut self, redis: &mut Redis) -> std::io::Result<bool> {
+    fn serve_commands(&mut self, redis: &mut FakeRedis) -> std::io::Result<bool> {
         const LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 8 };
         let mut buffer = vec![0; 64 << 10];
         match self.stream.read(&mut buffer) {
@@ -109,7 +105,7 @@ impl Connection {
             Err(error) => return Err(error),
         }
         let mut replies = Vec::new();
-        while let Step::Command(length) =
+        while let ParseStep::Command(length) =
             self.parser.step(&self.received, &LIMITS).expect("the load speaks well")
         {
             let arguments: Vec<&[u8]> = self.parser.arguments(&self.received).collect();
@@ -117,8 +113,8 @@ impl Connection {
             let mut writer = Writer::new(&mut replies, Protocol::Resp2);
             redis.execute(self.server, &arguments, &mut writer);
             self.received.drain(..length);
-            self.commands += 1;
-            if self.commands == redis.commands_per_connection {
+            self.command_count += 1;
+            if self.command_count == redis.commands_per_connection {
                 self.stream.write_all(&replies[..before])?;
                 return Ok(false);
             }
@@ -128,7 +124,7 @@ impl Connection {
     }
 }
 
-impl Redis {
+impl FakeRedis {
     fn execute(&mut self, server: usize, arguments: &[&[u8]], writer: &mut Writer<'_>) {
         let servers = self.addresses.len();
         if let [b"GET" | b"SET" | b"APPEND", key, ..] = arguments {

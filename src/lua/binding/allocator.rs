@@ -6,11 +6,10 @@ use std::ffi::c_void;
 use std::ptr::{self, null_mut};
 
 /// The size granularity of small blocks, and the alignment of all blocks.
-const GRANULARITY: usize = 8;
+const SIZE_GRANULARITY: usize = 8;
 
 const SMALL_BLOCK_BYTES_MAX: usize = 256;
 
-/// The maximum bytes kept in each free list.
 const FREE_LIST_BYTES_MAX: usize = 16 << 10;
 
 /// Free blocks of one size. Each begins with the address of the next.
@@ -22,7 +21,7 @@ struct FreeList {
 
 pub(super) struct Allocator {
     /// The free lists, indexed by block size divided by `GRANULARITY`.
-    free_lists: [FreeList; SMALL_BLOCK_BYTES_MAX / GRANULARITY + 1],
+    free_lists: [FreeList; SMALL_BLOCK_BYTES_MAX / SIZE_GRANULARITY + 1],
     /// The maximum bytes per free list. Zero in stress tests, so that Valgrind sees every block freed.
     pub(super) list_bytes_max: usize,
 }
@@ -63,7 +62,7 @@ impl Allocator {
     #[inline]
     fn allocate(&mut self, size: usize) -> *mut u8 {
         let Some(layout) = layout_of(size) else { return null_mut() };
-        match self.free_lists.get_mut(layout.size() / GRANULARITY) {
+        match self.free_lists.get_mut(layout.size() / SIZE_GRANULARITY) {
             Some(list) if !list.first.is_null() => {
                 let block = list.first;
                 // SAFETY: `free` stored the next block's address at the start of this block.
@@ -81,7 +80,7 @@ impl Allocator {
     #[inline]
     unsafe fn free(&mut self, block: *mut u8, size: usize) {
         let layout = layout_of(size).expect("it was allocated");
-        match self.free_lists.get_mut(layout.size() / GRANULARITY) {
+        match self.free_lists.get_mut(layout.size() / SIZE_GRANULARITY) {
             Some(list) if list.bytes < self.list_bytes_max => {
                 // SAFETY: every block is large enough for a pointer, and the caller has given this one up.
                 unsafe { block.cast::<*mut u8>().write_unaligned(list.first) };
@@ -100,7 +99,7 @@ impl Allocator {
             return null_mut();
         };
         if old_size.min(size) > SMALL_BLOCK_BYTES_MAX {
-            // SAFETY: the block has the old layout, and the new size is that of a layout.
+            // SAFETY: the block was allocated with the old layout, and the new size comes from a valid `Layout`.
             return unsafe { alloc::realloc(block, old, new.size()) };
         }
         let moved = self.allocate(size);
@@ -120,9 +119,9 @@ impl Drop for Allocator {
         self.list_bytes_max = 0;
         for grains in 1..self.free_lists.len() {
             while !self.free_lists[grains].first.is_null() {
-                let block = self.allocate(grains * GRANULARITY);
+                let block = self.allocate(grains * SIZE_GRANULARITY);
                 // SAFETY: allocated just now, with this size.
-                unsafe { self.free(block, grains * GRANULARITY) };
+                unsafe { self.free(block, grains * SIZE_GRANULARITY) };
             }
         }
     }
@@ -130,5 +129,5 @@ impl Drop for Allocator {
 
 #[inline]
 fn layout_of(size: usize) -> Option<Layout> {
-    Layout::from_size_align(size, GRANULARITY).ok().map(|layout| layout.pad_to_align())
+    Layout::from_size_align(size, SIZE_GRANULARITY).ok().map(|layout| layout.pad_to_align())
 }

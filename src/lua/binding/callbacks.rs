@@ -22,8 +22,8 @@ pub(crate) trait NativeFunctions {
 /// The status and pending charges of a finished library function.
 pub(crate) struct NativeResult {
     /// The work and memory that the function has used and that are not charged yet.
-    pub(crate) work: usize,
-    pub(crate) memory: usize,
+    pub(crate) work_used: usize,
+    pub(crate) memory_used: usize,
     pub(crate) status: Status,
 }
 
@@ -47,14 +47,14 @@ pub(crate) struct ResultCount(pub(crate) usize);
 struct Dispatcher<'a> {
     natives: &'a mut dyn NativeFunctions,
     /// A caught panic, which must not unwind through Lua's frames. It stops the script, and is resumed afterwards.
-    panic: Option<Box<dyn Any + Send>>,
+    caught_panic: Option<Box<dyn Any + Send>>,
 }
 
 /// Calls `run` with a pointer that lets Lua call `natives` until `run` returns.
 pub(super) fn with_natives(natives: &mut dyn NativeFunctions, run: impl FnOnce(*mut c_void)) {
-    let mut dispatcher = Dispatcher { natives, panic: None };
+    let mut dispatcher = Dispatcher { natives, caught_panic: None };
     run((&raw mut dispatcher).cast());
-    if let Some(panic) = dispatcher.panic {
+    if let Some(panic) = dispatcher.caught_panic {
         resume_unwind(panic);
     }
 }
@@ -68,9 +68,9 @@ unsafe extern "C" fn native(
     dispatcher: *mut c_void,
     thread: *mut ffi::Thread,
     number: usize,
-    first: *const ffi::Tagged,
+    first: *const ffi::TValue,
     count: usize,
-    out: *mut ffi::Conclusion,
+    out: *mut ffi::NativeCallResult,
 ) {
     // SAFETY: the caller guarantees valid pointers. Natives never call a script, so no other call uses the dispatcher.
     let (dispatcher, heap) = unsafe { (&mut *dispatcher.cast::<Dispatcher>(), Heap::new(thread)) };
@@ -87,7 +87,7 @@ unsafe extern "C" fn native(
                 *argument = Value::read(value);
             }
         }
-        let NativeResult { work, memory, status } =
+        let NativeResult { work_used: work, memory_used: memory, status } =
             dispatcher.natives.call(heap, number, arguments);
         let small = |count: usize| {
             c_int::try_from(count).expect("a native has some thousand values at most")
@@ -98,11 +98,11 @@ unsafe extern "C" fn native(
             Status::Thrown => (1, -2),
             Status::Argument(index) => (1, small(index + 1)),
         };
-        ffi::Conclusion { work, memory, results, status }
+        ffi::NativeCallResult { work, memory, results, status }
     }));
     let conclusion = result.unwrap_or_else(|panic| {
-        dispatcher.panic = Some(panic);
-        ffi::Conclusion { work: 0, memory: 0, results: 0, status: -3 }
+        dispatcher.caught_panic = Some(panic);
+        ffi::NativeCallResult { work: 0, memory: 0, results: 0, status: -3 }
     });
     // SAFETY: `out` points to a local variable of `call_native`.
     unsafe { out.write(conclusion) }
@@ -134,7 +134,7 @@ extern "C" fn print(number: f64, out: &mut [u8; 32]) -> usize {
 unsafe extern "C" fn scan(text: *const u8, size: usize, out: &mut f64) -> usize {
     // SAFETY: the caller guarantees that `text` has `size` bytes.
     let (number, end) =
-        number::scan(unsafe { slice::from_raw_parts(text, size) }).unwrap_or_default();
+        number::strtod(unsafe { slice::from_raw_parts(text, size) }).unwrap_or_default();
     *out = number;
     end
 }

@@ -13,14 +13,14 @@ pub(super) struct Object([u8; 0]);
 /// Lua's `TString` header, which the string's bytes follow in memory.
 #[repr(C)]
 pub(super) struct StringHeader {
-    _lua: [u64; 3],
+    _opaque_fields: [u64; 3],
     pub(super) length: usize,
 }
 
 /// Lua's `TValue`: a value with its type tag.
 #[derive(Clone, Copy)]
 #[repr(C)]
-pub(super) struct Tagged {
+pub(super) struct TValue {
     pub(super) content: Content,
     pub(super) tag: c_int,
 }
@@ -37,18 +37,18 @@ pub(super) union Content {
 pub(super) mod tag {
     use std::ffi::c_int;
 
-    pub(in super::super) const NIL: c_int = 0;
-    pub(in super::super) const BOOLEAN: c_int = 1;
-    pub(in super::super) const LIGHT_USERDATA: c_int = 2;
-    pub(in super::super) const NUMBER: c_int = 3;
-    pub(in super::super) const STRING: c_int = 4;
-    pub(in super::super) const TABLE: c_int = 5;
-    pub(in super::super) const FUNCTION: c_int = 6;
-    pub(in super::super) const THREAD: c_int = 8;
+    pub(in super::super) const TYPE_NIL: c_int = 0;
+    pub(in super::super) const TYPE_BOOLEAN: c_int = 1;
+    pub(in super::super) const TYPE_LIGHT_USERDATA: c_int = 2;
+    pub(in super::super) const TYPE_NUMBER: c_int = 3;
+    pub(in super::super) const TYPE_STRING: c_int = 4;
+    pub(in super::super) const TYPE_TABLE: c_int = 5;
+    pub(in super::super) const TYPE_FUNCTION: c_int = 6;
+    pub(in super::super) const TYPE_THREAD: c_int = 8;
 }
 
 #[repr(C)]
-pub(super) struct Conclusion {
+pub(super) struct NativeCallResult {
     pub(super) work: usize,
     pub(super) memory: usize,
     pub(super) results: c_int,
@@ -61,9 +61,9 @@ pub(super) struct Callbacks {
         *mut c_void,
         *mut Thread,
         usize,
-        *const Tagged,
+        *const TValue,
         usize,
-        *mut Conclusion,
+        *mut NativeCallResult,
     ),
     pub(super) charge: extern "C" fn(u64) -> c_int,
     pub(super) pace: extern "C" fn(u64),
@@ -73,7 +73,7 @@ pub(super) struct Callbacks {
 }
 
 #[repr(C)]
-pub(super) struct Terms {
+pub(super) struct RunLimits {
     pub(super) work: i64,
     pub(super) memory: usize,
     pub(super) meters_all_bytes: c_int,
@@ -81,7 +81,7 @@ pub(super) struct Terms {
 
 #[repr(C)]
 pub(super) struct Outcome {
-    pub(super) value: Tagged,
+    pub(super) value: TValue,
     pub(super) position: *mut StringHeader,
     pub(super) ending: c_int,
 }
@@ -89,9 +89,8 @@ pub(super) struct Outcome {
 /// The meter values of this thread's current or last script.
 #[derive(Default)]
 #[repr(C)]
-pub(crate) struct Reading {
-    /// The instructions that the script has left.
-    pub(crate) work: i64,
+pub(crate) struct MeterReading {
+    pub(crate) remaining_work: i64,
     /// The bytes live after the last garbage collection, plus those allocated since.
     pub(crate) memory: i64,
     /// The script's memory limit in bytes, including increases granted during the run.
@@ -105,7 +104,7 @@ unsafe extern "C" {
     // Defined in `vm/sandbox.c`.
     pub(super) fn sandbox_compile(
         thread: *mut Thread,
-        terms: &Terms,
+        terms: &RunLimits,
         source: *const u8,
         size: usize,
         name: *const c_char,
@@ -113,7 +112,7 @@ unsafe extern "C" {
     );
     pub(super) fn sandbox_eval(
         thread: *mut Thread,
-        terms: &Terms,
+        terms: &RunLimits,
         natives: *mut c_void,
         chunk: c_int,
         globals: c_int,
@@ -122,7 +121,7 @@ unsafe extern "C" {
     );
     pub(super) fn sandbox_load(
         thread: *mut Thread,
-        terms: &Terms,
+        terms: &RunLimits,
         natives: *mut c_void,
         chunk: c_int,
         proxy: c_int,
@@ -162,18 +161,18 @@ unsafe extern "C" {
     pub(super) fn sandbox_table(thread: *mut Thread, elements: c_int, fields: c_int)
     -> *mut Object;
     pub(super) fn sandbox_globals(thread: *mut Thread) -> *mut Object;
-    pub(super) fn sandbox_get(table: *mut Object, key: Tagged) -> Tagged;
-    pub(super) fn sandbox_set(thread: *mut Thread, table: *mut Object, key: Tagged, value: Tagged);
+    pub(super) fn sandbox_get(table: *mut Object, key: TValue) -> TValue;
+    pub(super) fn sandbox_set(thread: *mut Thread, table: *mut Object, key: TValue, value: TValue);
     pub(super) fn sandbox_set_element(
         thread: *mut Thread,
         table: *mut Object,
         index: c_int,
-        value: Tagged,
+        value: TValue,
     );
     pub(super) fn sandbox_next(
         thread: *mut Thread,
         table: *mut Object,
-        entry: &mut [Tagged; 2],
+        entry: &mut [TValue; 2],
     ) -> c_int;
     pub(super) fn sandbox_freeze(table: *mut Object);
     pub(super) fn sandbox_set_metatable(
@@ -182,17 +181,17 @@ unsafe extern "C" {
         metatable: *mut Object,
     );
     pub(super) fn sandbox_string_metatable(thread: *mut Thread) -> *mut Object;
-    pub(super) fn sandbox_native(thread: *mut Thread, number: usize) -> Tagged;
+    pub(super) fn sandbox_native(thread: *mut Thread, number: usize) -> TValue;
     pub(super) fn sandbox_to_number(text: *mut StringHeader, number: &mut f64) -> c_int;
-    pub(super) fn sandbox_push(thread: *mut Thread, value: Tagged);
-    pub(super) fn sandbox_to_string(thread: *mut Thread, value: Tagged) -> *mut StringHeader;
-    pub(super) fn sandbox_keep(thread: *mut Thread, value: Tagged) -> c_int;
-    pub(super) fn sandbox_kept(thread: *mut Thread, place: c_int) -> Tagged;
+    pub(super) fn sandbox_push(thread: *mut Thread, value: TValue);
+    pub(super) fn sandbox_to_string(thread: *mut Thread, value: TValue) -> *mut StringHeader;
+    pub(super) fn sandbox_keep(thread: *mut Thread, value: TValue) -> c_int;
+    pub(super) fn sandbox_kept(thread: *mut Thread, place: c_int) -> TValue;
     pub(super) fn sandbox_kept_count(thread: *mut Thread) -> c_int;
     pub(super) fn sandbox_forget(thread: *mut Thread, count: c_int);
     pub(super) safe fn sandbox_spend(work: usize, memory: usize) -> c_int;
     pub(super) safe fn sandbox_charge_lookup();
-    pub(super) safe fn sandbox_read_meter(reading: &mut Reading);
+    pub(super) safe fn sandbox_read_meter(reading: &mut MeterReading);
     pub(super) fn sandbox_put_aside(
         pause: unsafe extern "C" fn(*const c_void),
         context: *const c_void,

@@ -31,26 +31,26 @@ impl<'v> Heap<'v> {
     }
 
     #[inline]
-    pub(crate) fn text(self, bytes: &[u8]) -> LuaString<'v> {
+    pub(crate) fn new_string(self, bytes: &[u8]) -> LuaString<'v> {
         // SAFETY: a live thread; the bytes are copied.
         unsafe { LuaString::new(ffi::sandbox_string(self.0, bytes.as_ptr(), bytes.len())) }
     }
 
     #[inline]
-    pub(crate) fn string(self, bytes: impl AsRef<[u8]>) -> Value<'v> {
-        Value::String(self.text(bytes.as_ref()))
+    pub(crate) fn string_value(self, bytes: impl AsRef<[u8]>) -> Value<'v> {
+        Value::String(self.new_string(bytes.as_ref()))
     }
 
     /// Creates a table with capacity for `elements` and `fields`. The capacity affects the iteration order.
     #[inline]
-    pub(crate) fn table(self, elements: usize, fields: usize) -> Table<'v> {
-        // SAFETY: a live thread.
+    pub(crate) fn new_table(self, elements: usize, fields: usize) -> Table<'v> {
+        // SAFETY: the Lua thread is alive for `'v`.
         unsafe { Table::new(ffi::sandbox_table(self.0, to_c_int(elements), to_c_int(fields))) }
     }
 
     /// Creates the Lua function that invokes [`NativeFunctions::call`](super::NativeFunctions::call) with `number`.
     pub(crate) fn native_function(self, number: usize) -> Value<'v> {
-        // SAFETY: a live thread.
+        // SAFETY: the Lua thread is alive for `'v`.
         unsafe { Value::read(ffi::sandbox_native(self.0, number)) }
     }
 
@@ -61,27 +61,27 @@ impl<'v> Heap<'v> {
     }
 
     pub(crate) fn string_metatable(self) -> Table<'v> {
-        // SAFETY: a live thread, which has opened the library of strings.
+        // SAFETY: the Lua thread is alive, and its `string_value` library is loaded.
         unsafe { Table::new(ffi::sandbox_string_metatable(self.0)) }
     }
 
     /// Sets `table[key] = value`. Aborts if the table is frozen, or the key is nil or NaN.
     #[inline]
     pub(crate) fn set(self, table: Table<'v>, key: Value<'v>, value: Value<'v>) {
-        // SAFETY: a live thread and live objects.
+        // SAFETY: the Lua thread and the objects passed to it are alive for `'v`.
         unsafe { ffi::sandbox_set(self.0, table.0, key.tagged(), value.tagged()) }
     }
 
     /// Sets `table[index] = value`. Aborts if the table is frozen.
     #[inline]
     pub(crate) fn set_element(self, table: Table<'v>, index: usize, value: Value<'v>) {
-        // SAFETY: a live thread and live objects.
+        // SAFETY: the Lua thread and the objects passed to it are alive for `'v`.
         unsafe { ffi::sandbox_set_element(self.0, table.0, to_c_int(index), value.tagged()) }
     }
 
     /// Sets a table's metatable. Aborts if the table is frozen.
     pub(crate) fn set_metatable(self, table: Table<'v>, metatable: Table<'v>) {
-        // SAFETY: a live thread and live objects.
+        // SAFETY: the Lua thread and the objects passed to it are alive for `'v`.
         unsafe { ffi::sandbox_set_metatable(self.0, table.0, metatable.0) }
     }
 
@@ -109,7 +109,7 @@ impl<'v> Heap<'v> {
     }
 
     pub(crate) fn root(self, value: Value<'v>) -> Root {
-        // SAFETY: a live thread and value.
+        // SAFETY: the Lua thread and the value are alive for `'v`.
         Root(unsafe { ffi::sandbox_keep(self.0, value.tagged()) })
     }
 
@@ -119,11 +119,10 @@ impl<'v> Heap<'v> {
     }
 
     pub(crate) fn last_root(self) -> Root {
-        // SAFETY: a live thread.
+        // SAFETY: the Lua thread is alive for `'v`.
         Root(unsafe { ffi::sandbox_kept_count(self.0) })
     }
 
-    /// Releases all roots created after `last`.
     pub(crate) fn unroot_after(self, last: Root) {
         // SAFETY: a live thread. Nothing is freed before `'v` ends.
         unsafe { ffi::sandbox_forget(self.0, last.0) }

@@ -8,8 +8,8 @@ use crate::LimitIncrease;
 /// Charges the running script, which may suspend it.
 ///
 /// # Errors
-/// The limit that it has reached.
-pub(crate) fn spend(work: usize, memory: usize) -> Result<(), ExitStatus> {
+/// If the script has reached its work or memory limit.
+pub(crate) fn charge_script(work: usize, memory: usize) -> Result<(), ExitStatus> {
     match ExitStatus::from_code(ffi::sandbox_spend(work, memory)) {
         ExitStatus::Returned => Ok(()),
         limit => Err(limit),
@@ -21,13 +21,12 @@ pub(crate) fn charge_lookup() {
     ffi::sandbox_charge_lookup();
 }
 
-/// Raises the limits of the running script.
 pub(crate) fn raise_limits(credit: LimitIncrease) {
     ffi::sandbox_extend(credit.work, credit.memory);
 }
 
-pub(crate) fn read() -> ffi::Reading {
-    let mut reading = ffi::Reading::default();
+pub(crate) fn current_reading() -> ffi::MeterReading {
+    let mut reading = ffi::MeterReading::default();
     ffi::sandbox_read_meter(&mut reading);
     reading
 }
@@ -39,10 +38,10 @@ pub(crate) fn allow_pauses<T>(work: impl FnOnce() -> T) -> T {
 }
 
 fn with_meter_saved(pause: &dyn Fn()) {
-    unsafe extern "C" fn call(pause: *const c_void) {
+    unsafe extern "C" fn invoke_closure(pause: *const c_void) {
         // SAFETY: `pause` points to the argument of `with_meter_saved`, which is still running.
         unsafe { (*pause.cast::<&dyn Fn()>())() }
     }
-    // SAFETY: `call` gets the pointer that it expects. A pause never unwinds.
-    unsafe { ffi::sandbox_put_aside(call, (&raw const pause).cast()) }
+    // SAFETY: `invoke_closure` gets the pointer that it expects. A pause never unwinds.
+    unsafe { ffi::sandbox_put_aside(invoke_closure, (&raw const pause).cast()) }
 }

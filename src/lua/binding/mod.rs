@@ -42,12 +42,11 @@ pub(crate) struct State {
 /// The limits and metering rules of one script run.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
-    pub(crate) work: usize,
+    pub(crate) instructions: usize,
     pub(crate) memory: usize,
     pub(crate) meters_all_bytes: bool,
 }
 
-/// The way in which a metered call into Lua ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ExitStatus {
     Returned,
@@ -61,7 +60,6 @@ pub(crate) struct Outcome<'v> {
     pub(crate) exit_status: ExitStatus,
     /// The script's return value or error.
     pub(crate) value: Value<'v>,
-    /// The source position at which the error was raised.
     pub(crate) error_position: Option<LuaString<'v>>,
 }
 
@@ -184,7 +182,7 @@ impl State {
     }
 
     /// Frees all garbage. `in_slices`: the task may be suspended meanwhile.
-    pub(crate) fn collect(&mut self, in_slices: bool) {
+    pub(crate) fn collect_garbage(&mut self, in_slices: bool) {
         // SAFETY: no value is borrowed, and there are no finalizers.
         unsafe { ffi::sandbox_collect(self.main, in_slices.into()) }
     }
@@ -215,10 +213,10 @@ impl Drop for State {
     }
 }
 
-impl From<Budget> for ffi::Terms {
-    fn from(Budget { work, memory, meters_all_bytes }: Budget) -> Self {
+impl From<Budget> for ffi::RunLimits {
+    fn from(Budget { instructions, memory, meters_all_bytes }: Budget) -> Self {
         Self {
-            work: number::to_i64(number::count_to_f64(work)),
+            work: number::to_i64(number::count_to_f64(instructions)),
             memory,
             meters_all_bytes: meters_all_bytes.into(),
         }

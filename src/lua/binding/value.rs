@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::ptr::null_mut;
 
-use super::ffi::{self, Content, Tagged, tag};
+use super::ffi::{self, Content, TValue, tag};
 
 #[derive(Clone, Copy, Default)]
 pub(crate) enum Value<'v> {
@@ -19,7 +19,6 @@ pub(crate) enum Value<'v> {
     Coroutine(OpaqueObject<'v>),
 }
 
-/// A Lua string.
 #[derive(Clone, Copy)]
 pub(crate) struct LuaString<'v>(pub(super) *mut ffi::StringHeader, PhantomData<&'v ()>);
 
@@ -53,37 +52,37 @@ impl Value<'_> {
     /// # Safety
     /// Lua has written the value, and its object lives as long as the result.
     #[inline]
-    pub(super) unsafe fn read(Tagged { content, tag }: Tagged) -> Self {
+    pub(super) unsafe fn read(TValue { content, tag }: TValue) -> Self {
         // SAFETY: the tag says which field Lua has written.
         unsafe {
             match tag {
-                tag::STRING => Self::String(LuaString::new(content.object.cast())),
-                tag::NUMBER => Self::Number(content.number),
-                tag::TABLE => Self::Table(Table::new(content.object)),
-                tag::NIL => Self::Nil,
-                tag::BOOLEAN => Self::Boolean(content.truth != 0),
-                tag::LIGHT_USERDATA => Self::Null,
-                tag::FUNCTION => Self::Function(OpaqueObject(content.object, PhantomData)),
-                tag::THREAD => Self::Coroutine(OpaqueObject(content.object, PhantomData)),
+                tag::TYPE_STRING => Self::String(LuaString::new(content.object.cast())),
+                tag::TYPE_NUMBER => Self::Number(content.number),
+                tag::TYPE_TABLE => Self::Table(Table::new(content.object)),
+                tag::TYPE_NIL => Self::Nil,
+                tag::TYPE_BOOLEAN => Self::Boolean(content.truth != 0),
+                tag::TYPE_LIGHT_USERDATA => Self::Null,
+                tag::TYPE_FUNCTION => Self::Function(OpaqueObject(content.object, PhantomData)),
+                tag::TYPE_THREAD => Self::Coroutine(OpaqueObject(content.object, PhantomData)),
                 _ => unreachable!("no script has a value with the tag {tag}"),
             }
         }
     }
 
     #[inline]
-    pub(super) fn tagged(self) -> Tagged {
-        let object = |tag, object| Tagged { content: Content { object }, tag };
+    pub(super) fn tagged(self) -> TValue {
+        let object = |tag, object| TValue { content: Content { object }, tag };
         match self {
-            Self::Nil => object(tag::NIL, null_mut()),
+            Self::Nil => object(tag::TYPE_NIL, null_mut()),
             Self::Boolean(truth) => {
-                Tagged { content: Content { truth: truth.into() }, tag: tag::BOOLEAN }
+                TValue { content: Content { truth: truth.into() }, tag: tag::TYPE_BOOLEAN }
             }
-            Self::Null => object(tag::LIGHT_USERDATA, null_mut()),
-            Self::Number(number) => Tagged { content: Content { number }, tag: tag::NUMBER },
-            Self::String(text) => object(tag::STRING, text.0.cast()),
-            Self::Table(table) => object(tag::TABLE, table.0),
-            Self::Function(function) => object(tag::FUNCTION, function.0),
-            Self::Coroutine(coroutine) => object(tag::THREAD, coroutine.0),
+            Self::Null => object(tag::TYPE_LIGHT_USERDATA, null_mut()),
+            Self::Number(number) => TValue { content: Content { number }, tag: tag::TYPE_NUMBER },
+            Self::String(text) => object(tag::TYPE_STRING, text.0.cast()),
+            Self::Table(table) => object(tag::TYPE_TABLE, table.0),
+            Self::Function(function) => object(tag::TYPE_FUNCTION, function.0),
+            Self::Coroutine(coroutine) => object(tag::TYPE_THREAD, coroutine.0),
         }
     }
 }

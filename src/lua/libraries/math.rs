@@ -1,26 +1,26 @@
 //! The functions of `math` whose results or cost would depend on the C library.
 
-use super::{LibraryState, Natives};
+use super::{FunctionTable, LibraryState};
 use crate::binding::Value;
 use crate::native::{Arguments, Result, check_argument};
 
-pub(super) const NATIVES: Natives = &[
-    ("acos", |_, args| unary(args, libm::acos)),
-    ("asin", |_, args| unary(args, libm::asin)),
-    ("atan", |_, args| unary(args, libm::atan)),
-    ("cos", |_, args| unary(args, libm::cos)),
-    ("cosh", |_, args| unary(args, libm::cosh)),
-    ("exp", |_, args| unary(args, libm::exp)),
-    ("log", |_, args| unary(args, libm::log)),
-    ("log10", |_, args| unary(args, libm::log10)),
-    ("sin", |_, args| unary(args, libm::sin)),
-    ("sinh", |_, args| unary(args, libm::sinh)),
-    ("tan", |_, args| unary(args, libm::tan)),
-    ("tanh", |_, args| unary(args, libm::tanh)),
-    ("atan2", |_, args| binary(args, libm::atan2)),
-    ("fmod", |_, args| binary(args, libm::fmod)),
-    ("mod", |_, args| binary(args, libm::fmod)),
-    ("pow", |_, args| binary(args, crate::number::pow)),
+pub(super) const FUNCTIONS: FunctionTable = &[
+    ("acos", |_, args| apply_unary(args, libm::acos)),
+    ("asin", |_, args| apply_unary(args, libm::asin)),
+    ("atan", |_, args| apply_unary(args, libm::atan)),
+    ("cos", |_, args| apply_unary(args, libm::cos)),
+    ("cosh", |_, args| apply_unary(args, libm::cosh)),
+    ("exp", |_, args| apply_unary(args, libm::exp)),
+    ("log", |_, args| apply_unary(args, libm::log)),
+    ("log10", |_, args| apply_unary(args, libm::log10)),
+    ("sin", |_, args| apply_unary(args, libm::sin)),
+    ("sinh", |_, args| apply_unary(args, libm::sinh)),
+    ("tan", |_, args| apply_unary(args, libm::tan)),
+    ("tanh", |_, args| apply_unary(args, libm::tanh)),
+    ("atan2", |_, args| apply_binary(args, libm::atan2)),
+    ("fmod", |_, args| apply_binary(args, libm::fmod)),
+    ("mod", |_, args| apply_binary(args, libm::fmod)),
+    ("pow", |_, args| apply_binary(args, crate::number::pow)),
     ("frexp", frexp),
     ("random", random),
     ("randomseed", random_seed),
@@ -43,18 +43,18 @@ impl Random {
     }
 }
 
-fn unary(args: Arguments, function: fn(f64) -> f64) -> Result {
+fn apply_unary(args: Arguments, function: fn(f64) -> f64) -> Result {
     args.meter.charge(30, 0)?;
-    Ok(args.set_result(Value::Number(function(args.number(0)?))))
+    Ok(args.set_result(Value::Number(function(args.number_at(0)?))))
 }
 
-fn binary(args: Arguments, function: fn(f64, f64) -> f64) -> Result {
+fn apply_binary(args: Arguments, function: fn(f64, f64) -> f64) -> Result {
     args.meter.charge(30, 0)?;
-    Ok(args.set_result(Value::Number(function(args.number(0)?, args.number(1)?))))
+    Ok(args.set_result(Value::Number(function(args.number_at(0)?, args.number_at(1)?))))
 }
 
 fn frexp(_: &mut LibraryState, args: Arguments) -> Result {
-    let (fraction, exponent) = libm::frexp(args.number(0)?);
+    let (fraction, exponent) = libm::frexp(args.number_at(0)?);
     Ok(args.meter.push_results([fraction, exponent.into()].map(Value::Number)))
 }
 
@@ -62,8 +62,8 @@ fn random(run: &mut LibraryState, args: Arguments) -> Result {
     let fraction = run.rng.fraction();
     let (low, high) = match args.values.len() {
         0 => return Ok(args.set_result(Value::Number(fraction))),
-        1 => (1.0, f64::from(args.int(0)?)),
-        2 => (f64::from(args.int(0)?), f64::from(args.int(1)?)),
+        1 => (1.0, f64::from(args.int_at(0)?)),
+        2 => (f64::from(args.int_at(0)?), f64::from(args.int_at(1)?)),
         _ => return Err("wrong number of arguments".into()),
     };
     check_argument(low <= high, args.values.len() - 1, "interval is empty")?;
@@ -71,6 +71,6 @@ fn random(run: &mut LibraryState, args: Arguments) -> Result {
 }
 
 fn random_seed(run: &mut LibraryState, args: Arguments) -> Result {
-    run.rng = Random(u64::from(args.int(0)?.cast_unsigned()) << 16 | 0x330e);
+    run.rng = Random(u64::from(args.int_at(0)?.cast_unsigned()) << 16 | 0x330e);
     Ok(args.meter.push_results([]))
 }

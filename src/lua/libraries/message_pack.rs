@@ -1,15 +1,15 @@
 //! `cmsgpack`. As in Redis, it knows neither the binary nor the extension types.
 
-use super::{LibraryState, Natives};
+use super::{FunctionTable, LibraryState};
 use crate::binding::{Table, Value};
 use crate::native::{Arguments, Meter, RETURN_VALUES_MAX, Result, check_argument};
 use crate::number;
 
-pub(super) const NATIVES: Natives = &[
+pub(super) const FUNCTIONS: FunctionTable = &[
     ("pack", pack),
     ("unpack", |_, args| unpack(args, 0, 0)),
     ("unpack_one", |_, args| unpack(args, 1, args.int_or(1, 0)?)),
-    ("unpack_limit", |_, args| unpack(args, args.int(1)?, args.int_or(2, 0)?)),
+    ("unpack_limit", |_, args| unpack(args, args.int_at(1)?, args.int_or(2, 0)?)),
 ];
 
 /// The nesting depth beyond which `cmsgpack.pack` encodes tables as nil.
@@ -20,7 +20,7 @@ fn pack(_: &mut LibraryState, args: Arguments) -> Result {
         return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
     }
     let mut packer = Packer { meter: args.meter, out: Vec::with_capacity(128) };
-    args.values.iter().try_for_each(|&value| packer.value(value, 0))?;
+    args.values.iter().try_for_each(|&value| packer.pack_value(value, 0))?;
     Ok(args.set_result(args.meter.new_string(packer.out)?))
 }
 
@@ -30,50 +30,51 @@ struct Packer<'a> {
 }
 
 impl<'a> Packer<'a> {
-    fn value(&mut self, value: Value<'a>, depth: usize) -> Result<()> {
+    fn pack_value(&mut self, value: Value<'a>, depth: usize) -> Result<()> {
         self.meter.charge(10, 9)?;
         match value {
-            Value::Number(number) => self.number(number),
+            Value::Number(number) => self.pack_number(number),
             Value::Boolean(truth) => self.out.push(0xc2 + u8::from(truth)),
             Value::String(text) => {
                 let text = text.bytes();
                 match u8::try_from(text.len()) {
                     Ok(size @ ..32) => self.out.push(0xa0 + size),
                     Ok(size) => self.out.extend([0xd9, size]),
-                    Err(_) => self.header(0xa0, 0xda, text.len()),
+                    Err(_) => self.write_size_header(0xa0, 0xda, text.len()),
                 }
                 self.meter.append(&mut self.out, text)?;
             }
-            Value::Table(table) if depth < PACK_DEPTH_MAX => self.table(table, depth + 1)?,
+            Value::Table(table) if depth < PACK_DEPTH_MAX => self.pack_table(table, depth + 1)?,
             _ => self.out.push(0xc0),
         }
         Ok(())
     }
 
-    fn table(&mut self, table: Table<'a>, depth: usize) -> Result<()> {
-        let entries = self.meter.entries(table)?;
+    fn pack_table(&mut self, table: Table<'a>, depth: usize) -> Result<()> {
+        let entries = self.meter.table_entries(table)?;
         let size = entries.len();
         if number::max_array_index(&entries) == Some(size) {
-            self.header(0x90, 0xdc, size);
-            return (1..=size)
-                .try_for_each(|index| self.value(self.meter.element(table, index)?, depth));
+            self.write_size_header(0x90, 0xdc, size);
+            return (1..=size).try_for_each(|index| {
+                self.pack_value(self.meter.get_element(table, index)?, depth)
+            });
         }
-        self.header(0x80, 0xde, size);
+        self.write_size_header(0x80, 0xde, size);
         entries
             .into_iter()
             .flat_map(<[Value; 2]>::from)
-            .try_for_each(|value| self.value(value, depth))
+            .try_for_each(|value| self.pack_value(value, depth))
     }
 
-    fn number(&mut self, number: f64) {
+    fn pack_number(&mut self, number: f64) {
         let Some(integer) = number::exact_integer(number) else {
-            let single = number::single_bits(number);
+            let single = number::to_f32_bits(number);
             return if !number.is_nan()
                 && f64::from(f32::from_bits(single)).to_bits() == number.to_bits()
             {
                 self.write_with_marker(0xca, single.into(), 4);
             } else {
-                self.write_with_marker(0xcb, number::double_bits(number), 8);
+                self.write_with_marker(0xcb, number::to_f64_bits(number), 8);
             };
         };
         let (marker, size) = match integer {
@@ -91,7 +92,7 @@ impl<'a> Packer<'a> {
     }
 
     /// Writes a size header. `short` is the marker that embeds the size, `long` the marker for a 16-bit size.
-    fn header(&mut self, short: u8, long: u8, size: usize) {
+    fn write_size_header(&mut self, short: u8, long: u8, size: usize) {
         match size {
             0..16 => self.out.push(short + size.to_le_bytes()[0]),
             16..0x1_0000 => self.write_with_marker(long, size as u64, 2),
@@ -107,7 +108,7 @@ impl<'a> Packer<'a> {
 
 /// Unpacks all values or, given a limit or offset, returns the next offset (-1 at the end) followed by the values.
 fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
-    let data = args.text(0)?;
+    let data = args.string_at(0)?;
     let size = data.len();
     let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
         return Err(format!(
@@ -120,12 +121,12 @@ fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
     let (takes_all, mut values) = ((limit, offset) == (0, 0), Vec::new());
     while !unpacker.rest.is_empty() && (takes_all || values.len() < limit) {
         check_argument(values.len() < RETURN_VALUES_MAX, 0, "too many values: use unpack_limit")?;
-        values.push(unpacker.value()?);
+        values.push(unpacker.unpack_value()?);
     }
     match unpacker.rest.len() {
         _ if takes_all => {}
-        0 => values.insert(0, number::from_integer(-1)),
-        left => values.insert(0, number::from_count(size - left)),
+        0 => values.insert(0, number::integer_to_value(-1)),
+        left => values.insert(0, number::count_to_value(size - left)),
     }
     Ok(args.meter.push_results(values))
 }
@@ -136,7 +137,7 @@ struct Unpacker<'a> {
 }
 
 /// A table that is being filled. A map's keys and values count separately.
-struct Partial<'a> {
+struct PartialTable<'a> {
     table: Table<'a>,
     is_map: bool,
     size: usize,
@@ -146,12 +147,12 @@ struct Partial<'a> {
 
 impl<'a> Unpacker<'a> {
     /// Decodes one value iteratively, because untrusted input controls the nesting depth.
-    fn value(&mut self) -> Result<Value<'a>> {
-        let mut open: Vec<Partial> = Vec::new();
+    fn unpack_value(&mut self) -> Result<Value<'a>> {
+        let mut open: Vec<PartialTable> = Vec::new();
         loop {
             let value = match open.pop_if(|last| last.filled == last.size) {
                 Some(full) => Some(Value::Table(full.table)),
-                None => self.item(&mut open)?,
+                None => self.unpack_item(&mut open)?,
             };
             let Some(value) = value else { continue };
             let Some(parent) = open.last_mut() else { return Ok(value) };
@@ -167,23 +168,29 @@ impl<'a> Unpacker<'a> {
     }
 
     /// Reads a scalar, or opens a table.
-    fn item(&mut self, open: &mut Vec<Partial<'a>>) -> Result<Option<Value<'a>>> {
+    fn unpack_item(&mut self, open: &mut Vec<PartialTable<'a>>) -> Result<Option<Value<'a>>> {
         self.meter.charge(8, 0)?;
         let marker = self.take(1)?[0];
         let (is_map, size) = match marker {
             0x80..=0x9f => (marker < 0x90, usize::from(marker & 15)),
             0xdc..=0xdf => (marker >= 0xde, self.read_u32(2 << (marker & 1))? as usize),
-            _ => return self.scalar(marker).map(Some),
+            _ => return self.unpack_scalar(marker).map(Some),
         };
         self.meter.charge(0, 128)?;
         let size = if is_map { 2 * size } else { size };
-        open.push(Partial { table: self.meter.table()?, is_map, size, filled: 0, key: Value::Nil });
+        open.push(PartialTable {
+            table: self.meter.new_table()?,
+            is_map,
+            size,
+            filled: 0,
+            key: Value::Nil,
+        });
         Ok(None)
     }
 
-    fn scalar(&mut self, marker: u8) -> Result<Value<'a>> {
+    fn unpack_scalar(&mut self, marker: u8) -> Result<Value<'a>> {
         Ok(match marker {
-            ..0x80 | 0xe0.. => number::from_integer(marker.cast_signed().into()),
+            ..0x80 | 0xe0.. => number::integer_to_value(marker.cast_signed().into()),
             0xa0..=0xbf => self.meter.new_string(self.take(usize::from(marker & 31))?)?,
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(marker == 0xc3),

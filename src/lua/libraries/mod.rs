@@ -17,7 +17,7 @@ use crate::Host;
 use crate::binding::{self, Heap, NativeResult, Table, Value};
 use crate::native::{Arguments, CostModel, Meter, Result};
 
-type Natives = &'static [(&'static str, fn(&mut LibraryState, Arguments) -> Result)];
+type FunctionTable = &'static [(&'static str, fn(&mut LibraryState, Arguments) -> Result)];
 
 /// A set of library functions that are installed together. Also an index into [`LIBRARIES`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,17 +34,17 @@ pub(crate) enum LibraryKind {
     Os,
 }
 
-const LIBRARIES: [Natives; 10] = [
-    bit::NATIVES,
-    json::NATIVES,
-    math::NATIVES,
-    message_pack::NATIVES,
-    redis::NATIVES,
-    redis::EVAL_NATIVES,
+const LIBRARIES: [FunctionTable; 10] = [
+    bit::FUNCTIONS,
+    json::FUNCTIONS,
+    math::FUNCTIONS,
+    message_pack::FUNCTIONS,
+    redis::FUNCTIONS,
+    redis::EVAL_FUNCTIONS,
     &[("log", redis::log), ("register_function", registry::register)],
-    string::NATIVES,
-    structs::NATIVES,
-    os::NATIVES,
+    string::FUNCTIONS,
+    structs::FUNCTIONS,
+    os::FUNCTIONS,
 ];
 
 /// The mutable state of the library functions during one script run.
@@ -120,9 +120,8 @@ impl binding::NativeFunctions for LibraryState<'_> {
     }
 }
 
-/// Registers one library's functions and constants in `table`.
 pub(crate) fn install<'v>(heap: Heap<'v>, table: Table<'v>, group: LibraryKind, instance: usize) {
-    let set = |name: &str, value| heap.set(table, heap.string(name), value);
+    let set = |name: &str, value| heap.set(table, heap.string_value(name), value);
     for (index, (name, _)) in LIBRARIES[group as usize].iter().enumerate() {
         set(name, heap.native_function(instance << 16 | (group as usize) << 8 | index));
     }
@@ -134,6 +133,6 @@ pub(crate) fn install<'v>(heap: Heap<'v>, table: Table<'v>, group: LibraryKind, 
         LibraryKind::MessagePack => ("cmsgpack", "lua-cmsgpack 0.4.0"),
         _ => return,
     };
-    set("_NAME", heap.string(name));
-    set("_VERSION", heap.string(version));
+    set("_NAME", heap.string_value(name));
+    set("_VERSION", heap.string_value(version));
 }

@@ -3,11 +3,11 @@
 //! Replicas must agree, so the clock counts the script's own instructions. It leaves out the work of commands: that depends
 //! on where their keys are, and a script across groups must see the same times in each of its tentative runs.
 
-use super::{LibraryState, Natives};
+use super::{FunctionTable, LibraryState};
 use crate::binding::{Value, meter};
 use crate::native::{Arguments, Result};
 
-pub(super) const NATIVES: Natives = &[("clock", clock)];
+pub(super) const FUNCTIONS: FunctionTable = &[("clock", clock)];
 
 /// The rate by which `os.clock` converts instructions to seconds, at about 5 ns each.
 const INSTRUCTIONS_PER_SECOND: f64 = 2e8;
@@ -16,6 +16,6 @@ const INSTRUCTIONS_PER_SECOND: f64 = 2e8;
 fn clock(run: &mut LibraryState, args: Arguments) -> Result {
     args.meter.charge(40, 0)?;
     meter::charge_lookup();
-    let used = run.work_granted.saturating_sub_signed(meter::read().work);
+    let used = run.work_granted.saturating_sub_signed(meter::current_reading().remaining_work);
     Ok(args.set_result(Value::Number(used as f64 / INSTRUCTIONS_PER_SECOND)))
 }

@@ -1,11 +1,11 @@
 //! The `redis` library of scripts: `redis.call`, `redis.log` and the rest.
 
-use super::{CallBuffers, LibraryState, Natives};
+use super::{CallBuffers, FunctionTable, LibraryState};
 use crate::binding::{Value, meter};
-use crate::native::{Arguments, Fault, Meter, Result, until_nul};
+use crate::native::{Arguments, Error, Meter, Result, until_nul};
 use crate::{number, reply};
 
-pub(super) const NATIVES: Natives = &[
+pub(super) const FUNCTIONS: FunctionTable = &[
     ("call", |run, args| call(run, args, true)),
     ("pcall", pcall),
     ("acl_check_cmd", acl_check),
@@ -18,7 +18,7 @@ pub(super) const NATIVES: Natives = &[
 ];
 
 /// The `redis` functions that only `EVAL` scripts have, not function libraries.
-pub(super) const EVAL_NATIVES: Natives = &[
+pub(super) const EVAL_FUNCTIONS: FunctionTable = &[
     ("breakpoint", |_, args| Ok(args.set_result(Value::Boolean(false)))),
     ("debug", |_, args| Ok(args.meter.push_results([]))),
     ("replicate_commands", |_, args| Ok(args.set_result(Value::Boolean(true)))),
@@ -31,16 +31,16 @@ const BUFFER_CAPACITY_MAX: usize = 1 << 20;
 const INLINE_ARGUMENTS: usize = 12;
 
 const LOG_MESSAGE_MAX: usize = 1024;
-const NO_HOST: &str = "commands cannot be called while a library loads";
+const NO_HOST_ERROR: &str = "commands cannot be called while a library loads";
 const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
 
 /// Returns the error that the functions of `redis` raise.
-pub(super) fn error(message: &str) -> Fault {
-    Fault::ErrorReply(format!("ERR {message}"))
+pub(super) fn error(message: &str) -> Error {
+    Error::ErrorReply(format!("ERR {message}"))
 }
 
 fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
-    let host = run.host.as_mut().ok_or(NO_HOST)?;
+    let host = run.host.as_mut().ok_or(NO_HOST_ERROR)?;
     let CallBuffers { argument_text, reply } = run.buffers;
     reply.clear();
     let work = with_command(args, argument_text, |command| match args.values[0] {
@@ -62,7 +62,7 @@ fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
 
 fn pcall(run: &mut LibraryState, args: Arguments) -> Result {
     match call(run, args, false) {
-        Err(Fault::ErrorReply(text)) => {
+        Err(Error::ErrorReply(text)) => {
             Ok(args.set_result(args.meter.error_reply(text.as_bytes())?))
         }
         result => result,
@@ -70,11 +70,11 @@ fn pcall(run: &mut LibraryState, args: Arguments) -> Result {
 }
 
 fn acl_check(run: &mut LibraryState, args: Arguments) -> Result {
-    let host = run.host.as_mut().ok_or(NO_HOST)?;
+    let host = run.host.as_mut().ok_or(NO_HOST_ERROR)?;
     args.meter.charge(200, 0)?;
     let is_permitted =
         with_command(args, &mut run.buffers.argument_text, |command| host.permits(command))?;
-    Ok(args.set_result(Value::Boolean(is_permitted.map_err(Fault::ErrorReply)?)))
+    Ok(args.set_result(Value::Boolean(is_permitted.map_err(Error::ErrorReply)?)))
 }
 
 /// Passes the arguments to `host` as a command. They count as memory, because the host may store them.
@@ -145,7 +145,7 @@ fn error_reply(_: &mut LibraryState, args: Arguments) -> Result {
 
 fn status_reply(_: &mut LibraryState, args: Arguments) -> Result {
     Ok(args.set_result(match args.values {
-        [text @ Value::String(_)] => args.meter.table_with("ok", *text)?,
+        [text @ Value::String(_)] => args.meter.new_table_with("ok", *text)?,
         _ => args.meter.error_reply(WRONG_ARGUMENTS)?,
     }))
 }
@@ -154,7 +154,8 @@ pub(super) fn log(run: &mut LibraryState, args: Arguments) -> Result {
     if args.values.len() < 2 {
         return Err(error("redis.log() requires two arguments or more."));
     }
-    let level = args.int(0).map_err(|_| error("First argument must be a number (log level)."))?;
+    let level =
+        args.int_at(0).map_err(|_| error("First argument must be a number (log level)."))?;
     args.meter.charge(if level < 2 { 500 } else { 5000 }, 0)?;
     let mut line = Vec::new();
     for &value in &args.values[1..] {
@@ -181,7 +182,7 @@ fn set_replication(_: &mut LibraryState, args: Arguments) -> Result {
     if args.values.len() != 1 {
         return Err(error("redis.set_repl() requires one argument."));
     }
-    if !(0..=3).contains(&args.int(0).unwrap_or(0)) {
+    if !(0..=3).contains(&args.int_at(0).unwrap_or(0)) {
         return Err(error(
             "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
         ));
@@ -193,7 +194,7 @@ fn set_protocol(run: &mut LibraryState, args: Arguments) -> Result {
     if args.values.len() != 1 {
         return Err(error("redis.setresp() requires one argument."));
     }
-    let Ok(version @ (2 | 3)) = args.int(0) else {
+    let Ok(version @ (2 | 3)) = args.int_at(0) else {
         return Err(error("RESP version must be 2 or 3."));
     };
     run.is_resp3 = version == 3;

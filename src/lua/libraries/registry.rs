@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 use super::LibraryState;
 use super::redis::error;
 use crate::binding::{Root, Table, Value};
-use crate::native::{Arguments, Fault, Meter, Result};
+use crate::native::{Arguments, Error, Meter, Result};
 use crate::{Flags, Function, shebang};
 
-type Registered = (Function, Root);
+type RegisteredFunction = (Function, Root);
 
 /// The functions that a library's top level has registered.
 #[derive(Default)]
 pub(crate) struct Registry {
     /// The registered functions by lowercase name.
-    functions: BTreeMap<Vec<u8>, Registered>,
+    functions: BTreeMap<Vec<u8>, RegisteredFunction>,
     /// Whether the library's top level has finished, so no more functions may be registered.
     is_closed: bool,
 }
 
 impl Registry {
-    pub(crate) fn close(&mut self) -> impl Iterator<Item = Registered> {
+    pub(crate) fn close(&mut self) -> impl Iterator<Item = RegisteredFunction> {
         self.is_closed = true;
         std::mem::take(&mut self.functions).into_values()
     }
 
-    pub(crate) fn close_and_take(&mut self, name: &[u8]) -> Result<Registered> {
+    pub(crate) fn close_and_take(&mut self, name: &[u8]) -> Result<RegisteredFunction> {
         self.close()
             .find(|(function, _)| function.name.as_bytes().eq_ignore_ascii_case(name))
             .ok_or_else(|| error("Function not found"))
@@ -46,7 +46,7 @@ pub(super) fn register(run: &mut LibraryState, args: Arguments) -> Result {
         _ => Err(error("wrong number of arguments to redis.register_function")),
     }?;
     let key = registered.0.name.as_bytes().to_ascii_lowercase();
-    shebang::check_name(&key).map_err(|text| Fault::ErrorReply(text.into()))?;
+    shebang::check_name(&key).map_err(|text| Error::ErrorReply(text.into()))?;
     if run.registry.functions.insert(key, registered).is_some() {
         return Err(error("Function already exists in the library"));
     }
@@ -57,7 +57,7 @@ fn parse_positional<'v>(
     meter: &Meter<'v>,
     name: Value<'v>,
     callback: Value<'v>,
-) -> Result<Registered> {
+) -> Result<RegisteredFunction> {
     let name = text(meter, name, "first argument to redis.register_function must be a string")?;
     let Value::Function(_) = callback else {
         return Err(error("second argument to redis.register_function must be a function"));
@@ -66,7 +66,7 @@ fn parse_positional<'v>(
     Ok((Function { name, description: None, flags: Flags::declared() }, meter.heap.root(callback)))
 }
 
-fn parse_named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<Registered> {
+fn parse_named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<RegisteredFunction> {
     const BAD_KEY: &str = "named argument key given to redis.register_function is not a string";
     const BAD_NAME: &str =
         "function_name argument given to redis.register_function must be a string";
@@ -76,7 +76,7 @@ fn parse_named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<Registered> {
         "callback argument given to redis.register_function must be a function";
     let (mut name, mut description, mut callback, mut flags) =
         (None, None, None, Flags::declared());
-    for (key, value) in meter.entries(table)? {
+    for (key, value) in meter.table_entries(table)? {
         match &text(meter, key, BAD_KEY)?.to_ascii_lowercase()[..] {
             b"function_name" => name = Some(text(meter, value, BAD_NAME)?),
             b"description" => description = Some(text(meter, value, BAD_DESCRIPTION)?),

@@ -1,23 +1,23 @@
 //! `string.format` without the C library, and a `string.rep` that checks the size first.
 
-use super::{LibraryState, Natives};
+use super::{FunctionTable, LibraryState};
 use crate::native::{Arguments, Result, check_argument, until_nul};
 use crate::number;
 
-pub(super) const NATIVES: Natives = &[("format", format), ("rep", repeat)];
+pub(super) const FUNCTIONS: FunctionTable = &[("format", format), ("rep", repeat)];
 
 fn repeat(_: &mut LibraryState, args: Arguments) -> Result {
-    let (text, count) = (args.text(0)?, usize::try_from(args.int(1)?).unwrap_or(0));
+    let (text, count) = (args.string_at(0)?, usize::try_from(args.int_at(1)?).unwrap_or(0));
     args.meter.charge(10, text.len().saturating_mul(count))?;
     Ok(args.set_result(args.meter.new_string(text.repeat(count))?))
 }
 
 fn format(_: &mut LibraryState, args: Arguments) -> Result {
-    let template = args.text(0)?;
+    let template = args.string_at(0)?;
     let (mut rest, mut out, mut index) = (template, Vec::new(), 0);
     args.meter.charge(rest.len(), 0)?;
     while let Some(&byte) = rest.split_off_first() {
-        if byte != b'%' || skip(&mut rest, b'%') {
+        if byte != b'%' || skip_byte(&mut rest, b'%') {
             out.push(byte);
             continue;
         }
@@ -45,8 +45,8 @@ impl<'a> Directive<'a> {
         if flags.len() > 5 {
             return Err("invalid format (repeated flags)".into());
         }
-        let width = two_digits(rest);
-        let precision = skip(rest, b'.').then(|| two_digits(rest));
+        let width = parse_two_digits(rest);
+        let precision = skip_byte(rest, b'.').then(|| parse_two_digits(rest));
         let conversion = rest.split_off_first().copied().unwrap_or(0);
         if conversion.is_ascii_digit() {
             return Err("invalid format (width or precision too long)".into());
@@ -56,19 +56,21 @@ impl<'a> Directive<'a> {
 
     fn apply(&self, args: Arguments, index: usize) -> Result<Vec<u8>> {
         Ok(match self.conversion {
-            b'c' => until_nul(&self.pad("", &args.int(index)?.to_le_bytes()[..1], false)).to_vec(),
-            b'd' | b'i' | b'o' | b'u' | b'x' | b'X' => self.integer(args.number(index)?),
+            b'c' => {
+                until_nul(&self.pad("", &args.int_at(index)?.to_le_bytes()[..1], false)).to_vec()
+            }
+            b'd' | b'i' | b'o' | b'u' | b'x' | b'X' => self.format_integer(args.number_at(index)?),
             b'e' | b'E' | b'f' | b'g' | b'G' => {
-                let text = self.float(args.number(index)?);
+                let text = self.format_float(args.number_at(index)?);
                 args.meter.charge(100 + 20 * text.len().max(self.precision.unwrap_or(0)), 0)?;
                 text
             }
             b'q' => {
-                let text = args.text(index)?;
+                let text = args.string_at(index)?;
                 args.meter.charge(2 * text.len(), 0)?;
                 quote(text)
             }
-            b's' => self.string(args.text(index)?),
+            b's' => self.format_string(args.string_at(index)?),
             other => {
                 let option = String::from_utf8_lossy(until_nul(&[other])).into_owned();
                 return Err(format!("invalid option '%{option}' to 'format'").into());
@@ -76,14 +78,14 @@ impl<'a> Directive<'a> {
         })
     }
 
-    fn string(&self, text: &[u8]) -> Vec<u8> {
+    fn format_string(&self, text: &[u8]) -> Vec<u8> {
         if self.precision.is_none() && text.len() >= 100 {
             return text.to_vec();
         }
         self.pad("", until_nul(&text[..text.len().min(self.precision.unwrap_or(100))]), false)
     }
 
-    fn integer(&self, number: f64) -> Vec<u8> {
+    fn format_integer(&self, number: f64) -> Vec<u8> {
         let (signed, unsigned) = (number::to_i64(number), number::to_u64(number));
         let marked = |prefix| if self.has_flag(b'#') && unsigned != 0 { prefix } else { "" };
         let (prefix, digits) = match self.conversion {
@@ -100,7 +102,7 @@ impl<'a> Directive<'a> {
         self.pad(prefix, format!("{digits:0>size$}").as_bytes(), self.precision.is_none())
     }
 
-    fn float(&self, number: f64) -> Vec<u8> {
+    fn format_float(&self, number: f64) -> Vec<u8> {
         let (magnitude, precision) = (number.abs(), self.precision.unwrap_or(6));
         let mut text = match self.conversion {
             _ if number.is_nan() => "nan".into(),
@@ -155,11 +157,11 @@ fn quote(text: &[u8]) -> Vec<u8> {
     out
 }
 
-fn skip(rest: &mut &[u8], byte: u8) -> bool {
+fn skip_byte(rest: &mut &[u8], byte: u8) -> bool {
     rest.first() == Some(&byte) && rest.split_off_first().is_some()
 }
 
-fn two_digits(rest: &mut &[u8]) -> usize {
+fn parse_two_digits(rest: &mut &[u8]) -> usize {
     let digits;
     (digits, *rest) =
         rest.split_at(rest.iter().take(2).take_while(|byte| byte.is_ascii_digit()).count());

@@ -1,16 +1,17 @@
 //! `struct`: binary records, with the sizes and default byte order of x86-64.
 
-use super::{LibraryState, Natives};
+use super::{FunctionTable, LibraryState};
 use crate::binding::Value;
-use crate::native::{Arguments, Fault, RETURN_VALUES_MAX, Result, check_argument, until_nul};
+use crate::native::{Arguments, Error, RETURN_VALUES_MAX, Result, check_argument, until_nul};
 use crate::number;
 
-pub(super) const NATIVES: Natives = &[("pack", pack), ("unpack", unpack), ("size", size)];
+pub(super) const FUNCTIONS: FunctionTable =
+    &[("pack", pack), ("unpack", unpack), ("size", packed_size)];
 
 const INTEGER_SIZE_MAX: usize = 32;
 
 struct Field {
-    letter: u8,
+    format_char: u8,
     /// The field's size in bytes; 0 for variable-length strings.
     size: usize,
     alignment: usize,
@@ -24,9 +25,9 @@ impl Field {
     }
 
     fn encode(&self, number: f64) -> Vec<u8> {
-        let bits = match self.letter {
-            b'f' => number::single_bits(number).into(),
-            b'd' => number::double_bits(number),
+        let bits = match self.format_char {
+            b'f' => number::to_f32_bits(number).into(),
+            b'd' => number::to_f64_bits(number),
             _ => number::to_u64(number),
         };
         let mut bytes = bits.to_le_bytes().to_vec();
@@ -43,7 +44,7 @@ impl Field {
         } else {
             number::read_big_endian(bytes.iter().rev())
         };
-        match self.letter {
+        match self.format_char {
             b'f' => f32::from_bits((bits & 0xffff_ffff) as u32).into(),
             b'd' => f64::from_bits(bits),
             letter => {
@@ -60,32 +61,32 @@ fn pack(_: &mut LibraryState, args: Arguments) -> Result {
     let (mut out, mut index) = (Vec::new(), 0);
     for field in fields {
         out.resize(out.len() + field.padding(out.len()), 0);
-        index += usize::from(field.letter != b'x');
-        match field.letter {
+        index += usize::from(field.format_char != b'x');
+        match field.format_char {
             b'x' => out.push(0),
             b'c' | b's' => {
-                let text = args.text(index)?;
+                let text = args.string_at(index)?;
                 check_argument(text.len() >= field.size, index + 1, "string too short")?;
                 args.meter
                     .append(&mut out, if field.size == 0 { text } else { &text[..field.size] })?;
-                out.extend((field.letter == b's').then_some(0));
+                out.extend((field.format_char == b's').then_some(0));
             }
-            _ => out.extend(field.encode(args.number(index)?)),
+            _ => out.extend(field.encode(args.number_at(index)?)),
         }
     }
     Ok(args.set_result(args.meter.new_string(out)?))
 }
 
 fn unpack(_: &mut LibraryState, args: Arguments) -> Result {
-    let (fields, data, start) = (parse_format(args)?, args.text(1)?, args.int_or(2, 1)?);
+    let (fields, data, start) = (parse_format(args)?, args.string_at(1)?, args.int_or(2, 1)?);
     check_argument(start != 0, 2, "offset must be 1 or greater")?;
     let mut offset = start.cast_unsigned() as usize - 1;
-    let too_short = || Fault::Argument(1, "data string too short".into());
+    let too_short = || Error::Argument(1, "data string too short".into());
     let mut values = Vec::new();
     for field in fields {
         offset += field.padding(offset);
         let rest = data.get(offset..).ok_or_else(too_short)?;
-        let size = match (field.letter, field.size) {
+        let size = match (field.format_char, field.size) {
             (b'c', 0) => {
                 let size = args.meter.to_number(values.pop().unwrap_or_default())?;
                 let size = number::to_u64(size.ok_or("format 'c0' needs a previous size")?);
@@ -99,7 +100,7 @@ fn unpack(_: &mut LibraryState, args: Arguments) -> Result {
             (_, size) => size,
         };
         let bytes = rest.get(..size).ok_or_else(too_short)?;
-        match field.letter {
+        match field.format_char {
             _ if values.len() == RETURN_VALUES_MAX => {
                 return Err("stack overflow (too many results)".into());
             }
@@ -107,36 +108,36 @@ fn unpack(_: &mut LibraryState, args: Arguments) -> Result {
             b'c' | b's' => values.push(args.meter.new_string(bytes)?),
             _ => values.push(Value::Number(field.decode(bytes))),
         }
-        offset += size + usize::from(field.letter == b's');
+        offset += size + usize::from(field.format_char == b's');
     }
-    values.push(number::from_count(offset + 1));
+    values.push(number::count_to_value(offset + 1));
     Ok(args.meter.push_results(values))
 }
 
-fn size(_: &mut LibraryState, args: Arguments) -> Result {
+fn packed_size(_: &mut LibraryState, args: Arguments) -> Result {
     let mut size = 0;
     for field in parse_format(args)? {
-        check_argument(field.letter != b's', 0, "option 's' has no fixed size")?;
+        check_argument(field.format_char != b's', 0, "option 's' has no fixed size")?;
         check_argument(
-            (field.letter, field.size) != (b'c', 0),
+            (field.format_char, field.size) != (b'c', 0),
             0,
             "option 'c0' has no fixed size",
         )?;
         size += field.padding(size) + field.size;
     }
-    Ok(args.set_result(number::from_count(size)))
+    Ok(args.set_result(number::count_to_value(size)))
 }
 
 /// Parses the format, which is the first argument.
 fn parse_format(args: Arguments) -> Result<Vec<Field>> {
-    let format = args.text(0)?;
+    let format = args.string_at(0)?;
     args.meter.charge(10 * format.len(), 32 * format.len())?;
     let (mut rest, mut fields) = (until_nul(format), Vec::new());
     let (mut is_big_endian, mut alignment_max) = (false, 1);
-    while let Some(&letter) = rest.split_off_first() {
-        match letter {
+    while let Some(&format_char) = rest.split_off_first() {
+        match format_char {
             b' ' => {}
-            b'<' | b'>' => is_big_endian = letter == b'>',
+            b'<' | b'>' => is_big_endian = format_char == b'>',
             b'!' => {
                 alignment_max = parse_count(&mut rest, 8)?;
                 if !alignment_max.is_power_of_two() {
@@ -144,9 +145,9 @@ fn parse_format(args: Arguments) -> Result<Vec<Field>> {
                 }
             }
             _ => {
-                let size = field_size(letter, &mut rest)?;
-                let alignment = if letter == b'c' { 1 } else { size.clamp(1, alignment_max) };
-                fields.push(Field { letter, size, alignment, is_big_endian });
+                let size = field_size(format_char, &mut rest)?;
+                let alignment = if format_char == b'c' { 1 } else { size.clamp(1, alignment_max) };
+                fields.push(Field { format_char, size, alignment, is_big_endian });
             }
         }
     }
@@ -168,7 +169,7 @@ fn field_size(letter: u8, rest: &mut &[u8]) -> Result<usize> {
                     .into())
             }
         },
-        _ => Err(Fault::Argument(0, format!("invalid format option '{}'", char::from(letter)))),
+        _ => Err(Error::Argument(0, format!("invalid format option '{}'", char::from(letter)))),
     }
 }
 

@@ -41,7 +41,7 @@ const CVE_CASES: &[(&str, &str, &str)] = &[
     ("CVE-2025-67733", "return {{ok = 'a\\r\\nb'}, {big_number = '1\\r\\n2'}}", "|+a  b|(1  2|"),
 ];
 
-fn run(source: &str, collects_garbage: bool) -> String {
+fn run_script(source: &str, collects_garbage: bool) -> String {
     let mut interpreter = Interpreter::new(Limits { collects_garbage, ..LIMITS });
     escape(&Case::script(source).run(&mut interpreter, &mut MockHost::default()))
 }
@@ -50,7 +50,7 @@ fn run(source: &str, collects_garbage: bool) -> String {
 fn published_exploits_are_harmless() {
     for collects_garbage in [false, true] {
         for (advisory, source, wanted) in CVE_CASES {
-            let reply = run(source, collects_garbage);
+            let reply = run_script(source, collects_garbage);
             assert!(reply.contains(wanted), "{advisory}: {source}: {reply}");
         }
     }
@@ -73,7 +73,7 @@ fn surplus_values_of_a_loop_show_no_stale_register() {
         for surplus in 1..6 {
             for collects_garbage in [false, true] {
                 let source = [source(surplus), source(0)];
-                let [found, wanted] = source.map(|source| run(&source, collects_garbage));
+                let [found, wanted] = source.map(|source| run_script(&source, collects_garbage));
                 assert_eq!(found, wanted, "{surplus} more: {body}");
             }
         }
@@ -85,7 +85,7 @@ fn surplus_values_of_a_loop_show_no_stale_register() {
 fn a_long_constructor_is_not_merged_with_a_nil() {
     let source = "local text = 'local t, absent = {' .. ('1,'):rep(50 * 16387) .. '} return #t'
         return string.dump(loadstring(text, '')):find(struct.pack('I4', 16387), 1, true) ~= nil";
-    assert_eq!(run(source, true), ":1|");
+    assert_eq!(run_script(source, true), ":1|");
 }
 
 /// Lua limits the variables of each assignment, but not the total across nested assignments.

@@ -26,15 +26,15 @@ const CALLBACK_SCRIPTS: &[&str] = &[
 ];
 
 /// Very high limits, because each stress collection is charged as usual.
-const STRESS_LIMITS: Limits = Limits { work: 1 << 40, memory: LIMITS.memory, ..GC_LIMITS };
+const STRESS_LIMITS: Limits = Limits { load_work: 1 << 40, memory: LIMITS.memory, ..GC_LIMITS };
 
-fn stressed() -> Interpreter {
+fn gc_stress() -> Interpreter {
     let mut interpreter = Interpreter::new(STRESS_LIMITS);
     interpreter.enable_gc_stress();
     interpreter
 }
 
-fn run(case: &Case, interpreter: &mut Interpreter) -> String {
+fn run_case(case: &Case, interpreter: &mut Interpreter) -> String {
     escape(&case.run(interpreter, &mut MockHost::default()))
 }
 
@@ -47,7 +47,7 @@ fn chunk_name_survives_collection_during_load() {
              local chunk = load(function() calls = calls + 1 return calls == 2 and 'error(0)' or nil end, {name})
              return {{ok = select(2, pcall(chunk))}}"
         );
-        assert_eq!(run(&Case::script(&source), &mut stressed()), format!("+{shown}:1: 0|"));
+        assert_eq!(run_case(&Case::script(&source), &mut gc_stress()), format!("+{shown}:1: 0|"));
     }
 }
 
@@ -60,28 +60,28 @@ fn a_function_may_drop_its_keys_and_arguments() {
         return collectgarbage('count') > 190
     end)";
     let case = Case { is_library: true, ..Case::script(source) };
-    assert_eq!(run(&case, &mut stressed()), ":1|");
+    assert_eq!(run_case(&case, &mut gc_stress()), ":1|");
 }
 
-fn cases() -> impl Iterator<Item = Case> {
-    Case::recorded().into_iter().chain(CALLBACK_SCRIPTS.iter().copied().map(Case::script))
+fn test_cases() -> impl Iterator<Item = Case> {
+    Case::load_recorded().into_iter().chain(CALLBACK_SCRIPTS.iter().copied().map(Case::script))
 }
 
 fn compare_under_gc_stress(cases: impl Iterator<Item = Case>) {
-    let (mut calm, mut stressed) = (Interpreter::new(STRESS_LIMITS), stressed());
+    let (mut calm, mut stressed) = (Interpreter::new(STRESS_LIMITS), gc_stress());
     for case in cases {
-        assert_eq!(run(&case, &mut stressed), run(&case, &mut calm), "{}", case.source);
+        assert_eq!(run_case(&case, &mut stressed), run_case(&case, &mut calm), "{}", case.source);
     }
 }
 
 #[test]
 fn garbage_collection_changes_no_reply() {
-    compare_under_gc_stress(cases());
+    compare_under_gc_stress(test_cases());
 }
 
 #[test]
 fn garbage_collection_changes_no_compiled_code() {
-    compare_under_gc_stress(cases().map(|Case { source, .. }| {
+    compare_under_gc_stress(test_cases().map(|Case { source, .. }| {
         Case::script(&format!(
             "local chunk, text = load(([====[{source}]====]):gmatch('..?.?.?.?'))
              return text or string.dump(chunk)"

@@ -58,8 +58,7 @@ fn run_case(case: &Case, interpreter: &mut Interpreter, limits: Limits) -> (u64,
     (used, format!("{reply} {calls} {used} {:?}", interpreter.last_meter_reading))
 }
 
-/// Returns `source` both as a script and wrapped in a library function.
-fn variants(source: &str) -> [Case; 2] {
+fn call_forms(source: &str) -> [Case; 2] {
     let library = format!(
         "#!lua name=a\nredis.register_function{{function_name = 'g', callback = function() end, flags = {{'no-writes'}}}}
          redis.register_function('f', function(KEYS, ARGV) {source} end)"
@@ -76,10 +75,10 @@ fn replies_and_charges_match_released_versions() {
     let tight =
         [(700, 1 << 20), (2_500, 1 << 20), (20_000, 1 << 20), (1 << 20, 3_000), (1 << 20, 40_000)];
     let mut columns = Vec::from([LIMITS, fourth, fifth].map(|rules| {
-        let tight = tight.map(|(work, memory)| Limits { work, memory, ..rules });
+        let tight = tight.map(|(load_work, memory)| Limits { load_work, memory, ..rules });
         [rules].into_iter().chain(tight).map(|it| (Interpreter::new(it), it)).collect::<Vec<_>>()
     }));
-    let patient = Limits { work: 1 << 40, ..fifth };
+    let patient = Limits { load_work: 1 << 40, ..fifth };
     columns.push(vec![(Interpreter::new(patient), patient)]);
     columns[3][0].0.enable_gc_stress();
 
@@ -88,7 +87,7 @@ fn replies_and_charges_match_released_versions() {
         for column in &mut columns {
             let mut seen = Vec::new();
             for (interpreter, limits) in column {
-                seen.extend(variants(source).map(|case| run_case(&case, interpreter, *limits)));
+                seen.extend(call_forms(source).map(|case| run_case(&case, interpreter, *limits)));
             }
             let all: String = seen.iter().map(|(_, shown)| &shown[..]).collect();
             write!(table, "{:9} {:.8}", seen[0].0, crate::sha1_hex(all.as_bytes())).unwrap();

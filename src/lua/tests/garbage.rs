@@ -1,11 +1,11 @@
 //! Tests that only live data counts against a script's memory limit, and that collections are otherwise invisible.
 
 use super::{
-    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, escape, eval, invocation, render,
+    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, escape, eval, invocation, to_reply,
 };
 
 /// Scripts that allocate more than `GC_LIMITS` allows but retain little. Each returns 1 if its live data is intact.
-pub(super) const WASTEFUL: &[&str] = &[
+pub(super) const WASTEFUL_SCRIPTS: &[&str] = &[
     "local s = '' for n = 1, 1500 do s = s .. 'member:' .. n .. ',' end return #s == 16893",
     "local part = ('x'):rep(1e4) for i = 1, 600 do assert(redis.call('echo', part .. i) == part .. i) end return 1",
     "local part = ('x'):rep(1e5) for i = 1, 50 do redis.sha1hex(i) redis.call('ping', part) end return 1",
@@ -24,15 +24,15 @@ pub(super) const WASTEFUL: &[&str] = &[
      for key in pairs(t) do t[key], seen = nil, seen + #(part .. key) * 0 + 1 end return seen == 600",
 ];
 
-fn run(source: &str, limits: Limits) -> String {
+fn run_script(source: &str, limits: Limits) -> String {
     escape(&Case::script(source).run(&mut Interpreter::new(limits), &mut MockHost::default()))
 }
 
 #[test]
 fn garbage_counts_against_the_limit_only_before_version_4() {
-    for source in WASTEFUL {
-        assert_eq!(run(source, GC_LIMITS), ":1|", "{source}");
-        let before = run(source, Limits { collects_garbage: false, ..GC_LIMITS });
+    for source in WASTEFUL_SCRIPTS {
+        assert_eq!(run_script(source, GC_LIMITS), ":1|", "{source}");
+        let before = run_script(source, Limits { collects_garbage: false, ..GC_LIMITS });
         assert!(before.starts_with("-ERR Script exceeded"), "{source}: {before}");
     }
 }
@@ -53,8 +53,8 @@ fn all_live_data_counts_against_the_memory_limit() {
         let source = format!(
             "local all, part = {{}}, ('x'):rep(2e4) for i = 1, 200 do local s = part .. i {keep} end return 1"
         );
-        assert!(run(&source, GC_LIMITS).contains("2 MiB of memory"), "{keep}");
-        assert_eq!(run(&source.replace("200", "75"), GC_LIMITS), ":1|", "{keep}");
+        assert!(run_script(&source, GC_LIMITS).contains("2 MiB of memory"), "{keep}");
+        assert_eq!(run_script(&source.replace("200", "75"), GC_LIMITS), ":1|", "{keep}");
     }
 }
 
@@ -95,7 +95,7 @@ fn arguments_raise_the_limit_and_a_reply_counts() {
     let run = |source| {
         let invocation =
             Invocation { args: &[&long], reply_bytes_max: 1 << 30, ..invocation(source) };
-        render(Interpreter::new(GC_LIMITS).run(&invocation, &mut MockHost::default()))
+        to_reply(Interpreter::new(GC_LIMITS).run(&invocation, &mut MockHost::default()))
     };
     assert!(run("return redis.call('echo', ARGV[1] .. '!')").ends_with(b"xx!\r\n"));
     let bomb = run("local t = {ARGV[1]} for i = 1, 60 do t = {t, t} end return t");

@@ -1,16 +1,16 @@
-//! A run's objects are freed when it ends (`vm/generation.c`), and cached chunks stay.
+//! Tests that a script run's objects are freed when it ends (`vm/generation.c`), while cached chunks survive.
 
 use std::rc::Rc;
 
 use super::{
-    Case, Interpreter, Invocation, LIMITS, Limits, MockHost, Source, escape, invocation, render,
+    Case, Interpreter, Invocation, LIMITS, Limits, MockHost, Source, escape, invocation, to_reply,
 };
 
 const NEWEST_VERSION_LIMITS: Limits =
     Limits { collects_garbage: true, has_os_clock: true, ..LIMITS };
 
 /// Scripts that leave reference cycles, or objects that Lua tracks in separate lists.
-const CYCLIC: &[&str] = &[
+const CYCLIC_SCRIPTS: &[&str] = &[
     "local t = {KEYS, ARGV} t.self, KEYS.t, ARGV[3] = t, t, 'new' .. math.random(1e9) return t[1]",
     "local get = {} for i = 1, 9 do coroutine.wrap(function() local t = {i .. 'x'}
      get[i] = function() return t end coroutine.yield() end)() end return get[9]()",
@@ -25,7 +25,7 @@ fn stress_interpreter(limits: Limits) -> Interpreter {
     interpreter
 }
 
-fn run(case: &Case, interpreter: &mut Interpreter) -> String {
+fn run_case(case: &Case, interpreter: &mut Interpreter) -> String {
     escape(&case.run(interpreter, &mut MockHost::default()))
 }
 
@@ -33,24 +33,24 @@ fn run(case: &Case, interpreter: &mut Interpreter) -> String {
 fn all_objects_of_a_run_are_freed_when_it_ends() {
     // The stress interpreter overwrites freed memory, and with these limits does not collect while a script runs.
     for mut interpreter in [Interpreter::new(NEWEST_VERSION_LIMITS), stress_interpreter(LIMITS)] {
-        for source in CYCLIC {
+        for source in CYCLIC_SCRIPTS {
             let library = format!(
                 "#!lua name=a\nredis.register_function('f', function(KEYS, ARGV) {source} end)"
             );
             for case in [Case::script(source), Case { is_library: true, ..Case::script(&library) }]
             {
-                let (reply, used) = (run(&case, &mut interpreter), interpreter.used_memory());
+                let (reply, used) = (run_case(&case, &mut interpreter), interpreter.used_memory());
                 for _ in 0..3 {
-                    assert_eq!(run(&case, &mut interpreter), reply);
+                    assert_eq!(run_case(&case, &mut interpreter), reply);
                     assert_eq!(interpreter.used_memory(), used, "{source}");
                 }
             }
         }
         // Trigger a full collection, which would hit any dangling reference to a freed object.
         let many_strings = Case::script("for i = 1, 20000 do local _ = 'x' .. i end return 1");
-        assert_eq!(run(&many_strings, &mut interpreter), ":1|");
+        assert_eq!(run_case(&many_strings, &mut interpreter), ":1|");
         assert!(interpreter.used_memory() < 1 << 20);
-        assert_eq!(run(&Case::script(CYCLIC[0]), &mut interpreter), "*1|$3|key|");
+        assert_eq!(run_case(&Case::script(CYCLIC_SCRIPTS[0]), &mut interpreter), "*1|$3|key|");
     }
 }
 
@@ -69,7 +69,7 @@ fn script_cannot_modify_preexisting_tables() {
     let library =
         format!("#!lua name=a\nredis.register_function('f', function(KEYS, ARGV) {source} end)");
     for case in [Case::script(source), Case { is_library: true, ..Case::script(&library) }] {
-        assert_eq!(run(&case, &mut Interpreter::new(NEWEST_VERSION_LIMITS)), ":13|");
+        assert_eq!(run_case(&case, &mut Interpreter::new(NEWEST_VERSION_LIMITS)), ":13|");
     }
 }
 
@@ -86,7 +86,7 @@ fn a_shared_source_is_not_mistaken_for_an_earlier_one() {
             {
                 let invocation = Invocation { source: Source::Shared(source), ..invocation("") };
                 assert_eq!(
-                    escape(&render(interpreter.run(&invocation, &mut MockHost::default()))),
+                    escape(&to_reply(interpreter.run(&invocation, &mut MockHost::default()))),
                     expected
                 );
             }

@@ -2,7 +2,7 @@
 
 use sunstar_base::resp::elements_of;
 
-use super::{Case, Interpreter, Limits, MockHost, SMALL, escape, eval, invocation};
+use super::{Case, Interpreter, Limits, MockHost, SMALL_LIMITS, escape, eval, invocation};
 
 #[test]
 fn a_command_takes_all_that_unpack_gives() {
@@ -50,7 +50,7 @@ pub(super) const RUNAWAY_SCRIPTS: &[&str] = &[
 #[test]
 fn limits_cannot_be_caught() {
     for collects_garbage in [false, true] {
-        try_to_catch(Limits { collects_garbage, ..SMALL });
+        try_to_catch(Limits { collects_garbage, ..SMALL_LIMITS });
     }
 }
 
@@ -80,7 +80,7 @@ fn limit_errors_name_the_exceeded_limit() {
     assert!(eval("redis.call('keys')").contains("instructions"));
     assert!(eval("return ('a'):rep(2^30)").contains("64 MiB of memory"));
     assert!(eval("local t = {} for i = 1, 60 do t = {t, t} end return t").contains("65536 bytes"));
-    let mut interpreter = Interpreter::new(SMALL);
+    let mut interpreter = Interpreter::new(SMALL_LIMITS);
     let complex = format!("return a{}", " and a".repeat(3000));
     assert!(interpreter.check_syntax(complex.as_bytes()).unwrap_err().contains("too complex"));
     let endless = interpreter.describe(b"#!lua name=a\nwhile true do end");
@@ -123,7 +123,7 @@ fn the_deepest_recursion_fits_into_a_small_stack() {
 
 #[test]
 fn garbage_and_cached_chunks_are_bounded() {
-    let (mut interpreter, text) = (Interpreter::new(SMALL), "a".repeat(50_000));
+    let (mut interpreter, text) = (Interpreter::new(SMALL_LIMITS), "a".repeat(50_000));
     for number in 0..250 {
         interpreter.check_syntax(format!("return '{number}{text}'").as_bytes()).unwrap();
         assert!(interpreter.used_memory() < 8 << 20, "after {number}");

@@ -15,10 +15,11 @@ use crate::interpreter::{Interpreter, LIMITS, Limits};
 use crate::{Host, Invocation, OverLimit, Source};
 
 /// Limits that are small enough to reach quickly in an unoptimised build.
-const SMALL: Limits = Limits { work: 500_000, compile_work: 500_000, memory: 2 << 20, ..LIMITS };
+const SMALL_LIMITS: Limits =
+    Limits { load_work: 500_000, compile_work: 500_000, memory: 2 << 20, ..LIMITS };
 
 /// Small limits with garbage collection, as from cluster version 4, and enough work for several collections.
-const GC_LIMITS: Limits = Limits { work: 4_000_000, collects_garbage: true, ..SMALL };
+const GC_LIMITS: Limits = Limits { load_work: 4_000_000, collects_garbage: true, ..SMALL_LIMITS };
 
 /// A mock host that replies as Redis does with the data of `tests/system/lua/record.py`.
 #[derive(Default)]
@@ -73,17 +74,17 @@ fn invocation(source: &str) -> Invocation<'_> {
         args: &[b"one", b"2"],
         seed: 7,
         reply_bytes_max: 1 << 16,
-        work_max: LIMITS.work,
+        work_max: LIMITS.load_work,
         collects_garbage: true,
     }
 }
 
 fn eval(source: &str) -> String {
-    escape(&render(crate::run(&invocation(source), &mut MockHost::default())))
+    escape(&to_reply(crate::run(&invocation(source), &mut MockHost::default())))
 }
 
-fn render(result: Result<Vec<u8>, OverLimit>) -> Vec<u8> {
-    result.unwrap_or_else(|limit| crate::reply::error(limit.into_text().as_bytes()))
+fn to_reply(result: Result<Vec<u8>, OverLimit>) -> Vec<u8> {
+    result.unwrap_or_else(|limit| crate::reply::encode_error(limit.into_text().as_bytes()))
 }
 
 /// Formats a reply in the escaped notation of `redis.txt`.
@@ -102,7 +103,7 @@ struct Case {
 }
 
 impl Case {
-    fn recorded() -> Vec<Self> {
+    fn load_recorded() -> Vec<Self> {
         let mut cases = Vec::new();
         for (kind, rest) in
             include_str!("redis.txt").lines().filter_map(|line| line.split_once(' '))
@@ -127,11 +128,11 @@ impl Case {
         if self.is_library
             && let Err(text) = interpreter.describe(self.source.as_bytes())
         {
-            return crate::reply::error(text.as_bytes());
+            return crate::reply::encode_error(text.as_bytes());
         }
         let function = self.is_library.then_some(&b"f"[..]);
         let work_max = interpreter.work_max();
-        render(
+        to_reply(
             interpreter.run(&Invocation { function, work_max, ..invocation(&self.source) }, host),
         )
     }
@@ -145,7 +146,7 @@ fn replies_are_those_of_redis() {
 }
 
 fn compare_with_redis(limits: Limits) {
-    let (cases, mut interpreter) = (Case::recorded(), Interpreter::new(limits));
+    let (cases, mut interpreter) = (Case::load_recorded(), Interpreter::new(limits));
     assert!(cases.len() > 100);
     let mut differences = Vec::new();
     for case in cases {

@@ -7,7 +7,7 @@ use expect_test::expect;
 use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape};
 
 /// Pairs of setup code and the operation to measure. The string `s` has 64,000 bytes.
-const OPERATIONS: &[(&str, &str)] = &[
+const MEASURED_OPERATIONS: &[(&str, &str)] = &[
     ("", "s:upper()"),
     ("", "s:reverse()"),
     ("", "s:gsub('^.', '')"),
@@ -37,7 +37,7 @@ fn all_bytes_are_charged_from_version_5_on() {
         interpreter.last_meter_reading.0
     };
     let mut table = String::new();
-    for (setup, operation) in OPERATIONS {
+    for (setup, operation) in MEASURED_OPERATIONS {
         let [script, function] = [false, true].map(|is_library| {
             [false, true].map(|all_bytes| {
                 work_left(setup, is_library, all_bytes)

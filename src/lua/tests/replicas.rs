@@ -3,14 +3,15 @@
 use expect_test::expect;
 use sunstar_meter::{Progress, Task, begin_slice};
 
-use super::garbage::WASTEFUL;
+use super::garbage::WASTEFUL_SCRIPTS;
 use super::limits::RUNAWAY_SCRIPTS;
 use super::{
-    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, SMALL, escape, eval, invocation,
+    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, SMALL_LIMITS, escape, eval,
+    invocation,
 };
 
 /// Scripts that in stock Lua would reveal an address, the collector's phase or an earlier run.
-const PROBES: &[&str] = &[
+const DETERMINISM_PROBES: &[&str] = &[
     "local t, r = {[type] = 0, [redis] = 0, [cjson.null] = 0}, {}
      for i = 1, 50 do t[{}], t[function() end], t[coroutine.create(function() end)], t[2 * i] = i, i, i, i end
      for k, v in pairs(t) do r[#r + 1] = tostring(k) .. v end return {r, #t}",
@@ -38,7 +39,7 @@ fn run_and_summarize(case: &Case, interpreter: &mut Interpreter) -> String {
 }
 
 /// Asserts that reused interpreters behave like fresh ones, and returns a digest of all results.
-fn compare(cases: &[Case], limits: Limits) -> String {
+fn check_reuse(cases: &[Case], limits: Limits) -> String {
     let fresh: Vec<_> =
         cases.iter().map(|case| run_and_summarize(case, &mut Interpreter::new(limits))).collect();
     let mut used = Interpreter::new(limits);
@@ -56,38 +57,41 @@ fn compare(cases: &[Case], limits: Limits) -> String {
 /// perhaps with a dependency, then old and new nodes disagree, and the change needs a new cluster version.
 #[test]
 fn earlier_runs_do_not_affect_results() {
-    let mut cases = Case::recorded();
-    cases.extend(PROBES.iter().copied().map(Case::script));
-    expect!["32110227a078761bff545ef73463de634eec9c2c"]
-        .assert_eq(&compare(&cases, Limits { work: 3_000_000, memory: 8 << 20, ..SMALL }));
+    let mut cases = Case::load_recorded();
+    cases.extend(DETERMINISM_PROBES.iter().copied().map(Case::script));
+    expect!["32110227a078761bff545ef73463de634eec9c2c"].assert_eq(&check_reuse(
+        &cases,
+        Limits { load_work: 3_000_000, memory: 8 << 20, ..SMALL_LIMITS },
+    ));
     let cases: Vec<_> = RUNAWAY_SCRIPTS.iter().copied().map(Case::script).collect();
-    expect!["d1ac44f1f1dca311afa467e9294441b859adec47"].assert_eq(&compare(&cases, SMALL));
+    expect!["d1ac44f1f1dca311afa467e9294441b859adec47"]
+        .assert_eq(&check_reuse(&cases, SMALL_LIMITS));
 }
 
 /// With garbage collection, the digest also covers when each collection ran and how much memory it counted.
 #[test]
 fn earlier_runs_do_not_affect_garbage_collection() {
-    let mut cases = Case::recorded();
-    cases.extend(PROBES.iter().chain(WASTEFUL).copied().map(Case::script));
+    let mut cases = Case::load_recorded();
+    cases.extend(DETERMINISM_PROBES.iter().chain(WASTEFUL_SCRIPTS).copied().map(Case::script));
     expect!["c333e8f1dac3c061c153980ed708551cf4ee7385"]
-        .assert_eq(&compare(&cases, Limits { memory: 256 << 10, ..GC_LIMITS }));
+        .assert_eq(&check_reuse(&cases, Limits { memory: 256 << 10, ..GC_LIMITS }));
 }
 
 #[test]
 fn earlier_runs_do_not_affect_os_clock() {
     let timed = |body| format!("pcall(function() {body} end) return tostring(os.clock())");
-    let cases: Vec<_> = PROBES.iter().map(|body| Case::script(&timed(body))).collect();
+    let cases: Vec<_> = DETERMINISM_PROBES.iter().map(|body| Case::script(&timed(body))).collect();
     expect!["fb7bda6e596d2caf55be781cacc4f28dfd9e8cba"]
-        .assert_eq(&compare(&cases, Limits { has_os_clock: true, ..GC_LIMITS }));
+        .assert_eq(&check_reuse(&cases, Limits { has_os_clock: true, ..GC_LIMITS }));
 }
 
 /// Another script runs during each suspension, and changes the thread's meter and object numbering.
 #[test]
 fn suspension_does_not_affect_results() {
-    let mut cases = Case::recorded();
-    cases.extend(PROBES.iter().chain(RUNAWAY_SCRIPTS).copied().map(Case::script));
-    suspend_each(cases, SMALL, 500);
-    suspend_each(WASTEFUL.iter().copied().map(Case::script).collect(), GC_LIMITS, 100);
+    let mut cases = Case::load_recorded();
+    cases.extend(DETERMINISM_PROBES.iter().chain(RUNAWAY_SCRIPTS).copied().map(Case::script));
+    suspend_each(cases, SMALL_LIMITS, 500);
+    suspend_each(WASTEFUL_SCRIPTS.iter().copied().map(Case::script).collect(), GC_LIMITS, 100);
 }
 
 /// The host charges work for a permission check, so a time slice can end inside `redis.acl_check_cmd`.

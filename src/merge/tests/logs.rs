@@ -11,10 +11,8 @@ use crate::{Content, Entry};
 #[derive(Debug)]
 pub(super) struct ReplicatedLog {
     pub(super) lane: GroupId,
-    /// Each node's copy of the log.
     node_logs: Vec<Vec<Entry>>,
     commit_indices: Vec<usize>,
-    /// The node that leads.
     pub(super) leader: usize,
     term: Term,
 }
@@ -38,12 +36,10 @@ impl ReplicatedLog {
         self.committed(node).iter().any(|entry| (entry.term, entry.index) == (term, index))
     }
 
-    /// The timestamp with which a node's log ends.
     pub(super) fn last_timestamp(&self, node: usize) -> WallTime {
         self.node_logs[node].last().map_or(WallTime(0), |entry| entry.timestamp)
     }
 
-    /// The leader appends an entry.
     pub(super) fn append(&mut self, content: Content, timestamp: WallTime) -> (Term, Index) {
         let log = &mut self.node_logs[self.leader];
         let (term, index) = (self.term, Index(log.len() as u64 + 1));
@@ -76,7 +72,6 @@ impl ReplicatedLog {
         }
     }
 
-    /// Sends the leader's commit index to node `to`.
     pub(super) fn announce_commit(&mut self, to: usize) {
         self.commit_indices[to] =
             self.commit_indices[to].max(self.commit_indices[self.leader].min(self.match_index(to)));
@@ -106,7 +101,6 @@ impl ReplicatedLog {
         self.append(Content::Nothing, WallTime(last.0 + 1));
     }
 
-    /// How many entries a node has in common with the leader.
     fn match_index(&self, node: usize) -> usize {
         let pairs = self.node_logs[node].iter().zip(&self.node_logs[self.leader]);
         // Comparing terms suffices, because a leader writes at most one entry per index.

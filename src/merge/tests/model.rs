@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Index, Micros, Term, WallTime};
 
 use super::logs::ReplicatedLog;
-use super::specification::{Command, Coverage, Write, reference_merge};
+use super::specification::{Command, CoverageCounts, WriteId, reference_merge};
 use crate::{Content, Cut, Merge, MergeConfig, Merged};
 
-const NODES: usize = 3;
+const NODE_COUNT: usize = 3;
 const CLIENTS: usize = 4;
-const STEPS: usize = 1_500;
+const STEP_COUNT: usize = 1_500;
 const LANES_MAX: usize = 5;
 
 /// The limit on fault-free replication rounds before all entries must be merged.
@@ -37,19 +37,18 @@ struct Machine {
     applied_order: Vec<(GroupId, Index)>,
     /// The write numbers that each session has executed, keyed by the merged index that opened the session.
     sessions: BTreeMap<Index, BTreeSet<u64>>,
-    /// Writes in the order of their execution.
-    writes: Vec<Write>,
+    executed_writes: Vec<WriteId>,
 }
 
 impl Machine {
     fn apply(&mut self, merged: &Merged) {
         self.applied_order.push((merged.lane, merged.entry.index));
         let Content::Commands(bytes) = &merged.entry.content else { return };
-        let Command { write, session } = Command::decode(bytes);
-        if write.1 == 0 {
+        let Command { write_id, session } = Command::decode(bytes);
+        if write_id.1 == 0 {
             self.sessions.insert(merged.index, BTreeSet::new());
-        } else if self.sessions.get_mut(&session).is_some_and(|known| known.insert(write.1)) {
-            self.writes.push(write);
+        } else if self.sessions.get_mut(&session).is_some_and(|known| known.insert(write_id.1)) {
+            self.executed_writes.push(write_id);
         }
     }
 }
@@ -64,8 +63,7 @@ struct Replica {
     pending_writes: Vec<PendingWrite>,
     /// The pending reads: start step, lane and read index.
     reads: Vec<(usize, GroupId, Index)>,
-    /// The offset of this replica's clock from real time.
-    skew: i64,
+    clock_skew: i64,
 }
 
 /// A write that was appended to a lane's log, and may still be lost.
@@ -73,7 +71,7 @@ struct Replica {
 struct PendingWrite {
     lane: GroupId,
     position: (Term, Index),
-    write: Write,
+    write_id: WriteId,
     /// Whether the write's reply depends on the state.
     has_result: bool,
 }
@@ -96,15 +94,15 @@ struct World {
     replicas: Vec<Replica>,
     clients: Vec<Client>,
     /// When each write was begun, and when it was answered.
-    history: BTreeMap<Write, (usize, Option<usize>)>,
+    history: BTreeMap<WriteId, (usize, Option<usize>)>,
     /// When each read was begun, and how many writes it saw.
     reads: Vec<(usize, usize)>,
-    faults: Counts,
+    faults: EventCounts,
 }
 
 /// Counts of events that the test must cover.
 #[derive(Debug, Default)]
-struct Counts {
+struct EventCounts {
     elections: usize,
     snapshots_installed: usize,
     /// Writes answered before they were applied.
@@ -117,8 +115,9 @@ fn all_replicas_merge_what_the_specification_does() {
     for seed in 0..300 {
         // The test harness shows the seed if the test fails.
         println!("seed {seed}");
-        let (Counts { elections, snapshots_installed, answered_early }, tally, reads) = run(seed);
-        let Coverage { duplicates, ties, lanes_added, lanes_removed } = tally;
+        let (EventCounts { elections, snapshots_installed, answered_early }, tally, reads) =
+            run_simulation(seed);
+        let CoverageCounts { duplicates, ties, lanes_added, lanes_removed } = tally;
         let of_seed = [
             elections,
             snapshots_installed,
@@ -136,10 +135,10 @@ fn all_replicas_merge_what_the_specification_does() {
 }
 
 /// Runs one simulation. Returns the event counts and the number of answered reads.
-fn run(seed: u64) -> (Counts, Coverage, usize) {
+fn run_simulation(seed: u64) -> (EventCounts, CoverageCounts, usize) {
     let mut world = World::new(seed);
     let first: Vec<GroupId> = world.lanes.keys().copied().collect();
-    while world.step < STEPS {
+    while world.step < STEP_COUNT {
         world.random_step();
     }
     world.run_until_idle();
@@ -147,7 +146,7 @@ fn run(seed: u64) -> (Counts, Coverage, usize) {
     let specified = reference_merge(&logs.collect(), &first);
     for (node, replica) in world.replicas.iter().enumerate() {
         assert_eq!(replica.machine.applied_order, specified.order, "node {node}");
-        assert_eq!(replica.machine.writes, specified.writes, "node {node}");
+        assert_eq!(replica.machine.executed_writes, specified.writes, "node {node}");
         assert_eq!(replica.merge.cut(), world.replicas[0].merge.cut(), "node {node}");
     }
     world.check_history(&specified.writes);
@@ -158,7 +157,8 @@ impl World {
     fn new(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let lanes = (1..=random.u32(1..=3)).map(GroupId);
-        let logs = |lane| (lane, ReplicatedLog::new(lane, NODES, lane.0 as usize % NODES));
+        let logs =
+            |lane| (lane, ReplicatedLog::new(lane, NODE_COUNT, lane.0 as usize % NODE_COUNT));
         let lanes: BTreeMap<GroupId, ReplicatedLog> = lanes.map(logs).collect();
         let first = Cut::first(lanes.keys().copied());
         let replica = |_| Replica {
@@ -168,26 +168,25 @@ impl World {
             fed_entry_counts: BTreeMap::new(),
             pending_writes: Vec::new(),
             reads: Vec::new(),
-            skew: 0,
+            clock_skew: 0,
         };
         Self {
             now: START_TIME,
             step: 0,
-            replicas: (0..NODES).map(replica).collect(),
+            replicas: (0..NODE_COUNT).map(replica).collect(),
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             history: BTreeMap::new(),
             reads: Vec::new(),
-            faults: Counts::default(),
+            faults: EventCounts::default(),
             lanes,
             random,
         }
     }
 
-    /// Performs one random action.
     fn random_step(&mut self) {
         self.step += 1;
         self.now += self.random.u64(0..3);
-        let (lane, node) = (self.random_lane(), self.random.usize(0..NODES));
+        let (lane, node) = (self.random_lane(), self.random.usize(0..NODE_COUNT));
         match self.random.u32(0..1_000) {
             0..300 => {
                 let count = self.random.usize(1..6);
@@ -204,14 +203,14 @@ impl World {
             900..950 => _ = self.append_empty_entry(lane),
             950..960 => self.send_leader_clock(lane, node),
             960..970 => self.faults.elections += usize::from(self.logs(lane).elect(node)),
-            970..975 => self.replicas[node].skew = self.random.i64(-100..100),
+            970..975 => self.replicas[node].clock_skew = self.random.i64(-100..100),
             975..983 => self.save_snapshot(node),
             983..988 => self.restart(node),
             988..994 => self.install_snapshot(node),
             994..997 => self.add_lane(lane),
             _ => {
                 let left = self.random_lane();
-                self.write(lane, Content::RemoveLane(left));
+                self.append_entry(lane, Content::RemoveLane(left));
             }
         }
     }
@@ -225,7 +224,7 @@ impl World {
     }
 
     fn clock(&self, node: usize) -> WallTime {
-        WallTime(self.now.saturating_add_signed(self.replicas[node].skew))
+        WallTime(self.now.saturating_add_signed(self.replicas[node].clock_skew))
     }
 
     fn replicate(&mut self, lane: GroupId, to: usize, count: usize) {
@@ -241,7 +240,6 @@ impl World {
         logs.announce_commit(node);
     }
 
-    /// Passes the node's newly committed entries to its merge.
     fn feed_committed(&mut self, node: usize) {
         let (now, replica) = (self.clock(node), &mut self.replicas[node]);
         for (&lane, logs) in &self.lanes {
@@ -270,7 +268,7 @@ impl World {
     }
 
     /// Appends an entry at the lane's leader, if the merge admits it.
-    fn write(&mut self, lane: GroupId, content: Content) -> Option<(usize, (Term, Index))> {
+    fn append_entry(&mut self, lane: GroupId, content: Content) -> Option<(usize, (Term, Index))> {
         let leader = self.logs(lane).leader;
         let (now, last) = (self.clock(leader), self.logs(lane).last_timestamp(leader));
         let merge = &mut self.replicas[leader].merge;
@@ -300,11 +298,11 @@ impl World {
             asking.sequence += u64::from(asking.session > Index(0));
             self.history.insert((client, asking.sequence), (self.step, None));
         }
-        let (write, session) = ((client, asking.sequence), asking.session);
-        let (lane, has_result) = (self.random_lane(), write.1 == 0 || self.random.bool());
-        let content = Command { write, session }.encode();
-        if let Some((leader, position)) = self.write(lane, content) {
-            let awaited = PendingWrite { lane, position, write, has_result };
+        let (write_id, session) = ((client, asking.sequence), asking.session);
+        let (lane, has_result) = (self.random_lane(), write_id.1 == 0 || self.random.bool());
+        let content = Command { write_id, session }.encode();
+        if let Some((leader, position)) = self.append_entry(lane, content) {
+            let awaited = PendingWrite { lane, position, write_id, has_result };
             self.replicas[leader].pending_writes.push(awaited);
         }
     }
@@ -316,7 +314,7 @@ impl World {
         };
         let done: Vec<_> = self.replicas[node].pending_writes.extract_if(.., is_it).collect();
         for awaited in done.iter().filter(|awaited| awaited.position.0 == merged.entry.term) {
-            self.record_answer(awaited.write, merged.index);
+            self.record_answer(awaited.write_id, merged.index);
         }
     }
 
@@ -334,12 +332,12 @@ impl World {
             !machine.applied_order.contains(&(awaited.lane, awaited.position.1))
         };
         self.faults.answered_early += fixed.iter().filter(early).count();
-        for PendingWrite { write, .. } in fixed {
-            self.record_answer(write, Index(0));
+        for PendingWrite { write_id, .. } in fixed {
+            self.record_answer(write_id, Index(0));
         }
     }
 
-    fn record_answer(&mut self, write: Write, place: Index) {
+    fn record_answer(&mut self, write: WriteId, place: Index) {
         let client = &mut self.clients[write.0];
         if client.is_waiting && client.sequence == write.1 {
             client.is_waiting = false;
@@ -363,7 +361,7 @@ impl World {
         let Replica { merge, machine, reads, .. } = &mut self.replicas[node];
         reads.retain(|&(begun, lane, index)| match merge.read_index(lane, index) {
             Ok(Some(_)) => {
-                self.reads.push((begun, machine.writes.len()));
+                self.reads.push((begun, machine.executed_writes.len()));
                 false
             }
             Ok(None) => true,
@@ -396,7 +394,7 @@ impl World {
 
     /// Installs a random replica's state on replica `to`.
     fn install_snapshot(&mut self, to: usize) {
-        let from = &self.replicas[self.random.usize(0..NODES)];
+        let from = &self.replicas[self.random.usize(0..NODE_COUNT)];
         let (cut, machine) = (from.merge.cut(), from.machine.clone());
         if self.replicas[to].merge.install(cut) {
             self.replicas[to].machine = machine;
@@ -408,9 +406,9 @@ impl World {
         let (&newest, _) = self.lanes.last_key_value().expect("there are lanes");
         let there = self.replicas[0].merge.views().count();
         let lane = GroupId(newest.0 + 1);
-        if there < LANES_MAX && self.write(through, Content::AddLane(lane)).is_some() {
-            let leader = self.random.usize(0..NODES);
-            self.lanes.insert(lane, ReplicatedLog::new(lane, NODES, leader));
+        if there < LANES_MAX && self.append_entry(through, Content::AddLane(lane)).is_some() {
+            let leader = self.random.usize(0..NODE_COUNT);
+            self.lanes.insert(lane, ReplicatedLog::new(lane, NODE_COUNT, leader));
         }
     }
 
@@ -422,11 +420,11 @@ impl World {
             self.step += 1;
             let written = lanes.iter().filter(|&&lane| self.append_empty_entry(lane)).count();
             for &lane in &lanes {
-                (0..NODES).for_each(|node| self.replicate(lane, node, usize::MAX));
-                (0..NODES).for_each(|node| self.commit(lane, node));
+                (0..NODE_COUNT).for_each(|node| self.replicate(lane, node, usize::MAX));
+                (0..NODE_COUNT).for_each(|node| self.commit(lane, node));
             }
             let mut taken = 0;
-            for node in 0..NODES {
+            for node in 0..NODE_COUNT {
                 self.feed_committed(node);
                 taken += self.apply_merged(node, usize::MAX);
             }
@@ -441,9 +439,9 @@ impl World {
     }
 
     /// Checks linearizability: an acknowledged write precedes all later writes, and is visible to all later reads.
-    fn check_history(&self, writes: &[Write]) {
+    fn check_history(&self, writes: &[WriteId]) {
         let places = writes.iter().enumerate().map(|(place, &write)| (write, place));
-        let places: BTreeMap<Write, usize> = places.collect();
+        let places: BTreeMap<WriteId, usize> = places.collect();
         for (write, (_, answered)) in self.history.iter().filter(|(write, _)| write.1 > 0) {
             let Some(answered) = answered else { continue };
             let place = places.get(write).copied();

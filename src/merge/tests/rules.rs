@@ -7,38 +7,37 @@ use crate::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Merged, Refusal};
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);
 const C: GroupId = GroupId(3);
-const D: GroupId = GroupId(4);
+const LANE_D: GroupId = GroupId(4);
 
 const NOW: WallTime = WallTime(1_000);
 
 const CONFIG: MergeConfig = MergeConfig { clock_ahead_max: Micros(500), backlog_bytes_max: 400 };
 
-/// Creates a merge of the given lanes, with no entries.
-fn merge(lanes: &[GroupId]) -> Merge {
+fn new_merge(lanes: &[GroupId]) -> Merge {
     Merge::new(CONFIG, Cut::first(lanes.iter().copied()))
 }
 
-fn entry(index: u64, timestamp: u64, content: Content) -> Entry {
+fn make_entry(index: u64, timestamp: u64, content: Content) -> Entry {
     Entry { index: Index(index), term: Term(1), timestamp: WallTime(timestamp), content }
 }
 
-fn commands(index: u64, timestamp: u64) -> Entry {
-    entry(index, timestamp, Content::Commands(Bytes::copy_of(b"set")))
+fn command_entry(index: u64, timestamp: u64) -> Entry {
+    make_entry(index, timestamp, Content::Commands(Bytes::copy_of(b"set")))
 }
 
 fn empty_entry(index: u64, timestamp: u64) -> Entry {
-    entry(index, timestamp, Content::Nothing)
+    make_entry(index, timestamp, Content::Nothing)
 }
 
 /// Takes all entries that can be merged, and returns the lane and timestamp of each.
-fn drain(merge: &mut Merge) -> Vec<(GroupId, u64)> {
+fn drain_merged(merge: &mut Merge) -> Vec<(GroupId, u64)> {
     let merged = std::iter::from_fn(|| merge.take_merged(NOW));
     merged.map(|Merged { lane, entry, .. }| (lane, entry.timestamp.0)).collect()
 }
 
 #[test]
 fn stamps_rise_along_a_log_whatever_the_clock_shows() {
-    let mut merge = merge(&[A, B]);
+    let mut merge = new_merge(&[A, B]);
     assert_eq!(merge.stamp(NOW, WallTime(10)), NOW);
     assert_eq!(merge.stamp(NOW, NOW), WallTime(1_001), "twice in one microsecond");
     assert_eq!(merge.stamp(WallTime(3), NOW), WallTime(1_001), "a clock that was set back");
@@ -52,16 +51,16 @@ fn stamps_rise_along_a_log_whatever_the_clock_shows() {
 
 #[test]
 fn only_committed_entries_advance_a_lane() {
-    let mut merge = merge(&[A, B]);
-    merge.committed(NOW, A, commands(1, 100));
+    let mut merge = new_merge(&[A, B]);
+    merge.committed(NOW, A, command_entry(1, 100));
     merge.appended(NOW, B, WallTime(150));
     merge.heard(NOW, B, WallTime(200));
-    assert_eq!(drain(&mut merge), []);
+    assert_eq!(drain_merged(&mut merge), []);
     // B's uncommitted entry is lost with its leader, and the next leader's clock is behind.
-    merge.committed(NOW, B, commands(1, 90));
-    assert_eq!(drain(&mut merge), [(B, 90)]);
+    merge.committed(NOW, B, command_entry(1, 90));
+    assert_eq!(drain_merged(&mut merge), [(B, 90)]);
     merge.committed(NOW, B, empty_entry(2, 100));
-    assert_eq!(drain(&mut merge), [(A, 100), (B, 100)]);
+    assert_eq!(drain_merged(&mut merge), [(A, 100), (B, 100)]);
 }
 
 #[test]
@@ -70,7 +69,7 @@ fn the_order_is_that_of_timestamps_and_then_of_lanes() {
     let expected = [(C, 5), (A, 10), (A, 20), (B, 20), (C, 20), (B, 21), (A, 40), (B, 40), (C, 40)];
     for seed in 0..100 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (mut merge, mut merged, mut next) = (merge(&[A, B, C]), Vec::new(), [0; 3]);
+        let (mut merge, mut merged, mut next) = (new_merge(&[A, B, C]), Vec::new(), [0; 3]);
         while next != [3; 3] {
             let at = random.usize(0..3);
             let (lane, timestamps) = lanes[at];
@@ -79,88 +78,88 @@ fn the_order_is_that_of_timestamps_and_then_of_lanes() {
                 merge.committed(
                     WallTime(random.u64(0..99)),
                     lane,
-                    commands(next[at] as u64, timestamp),
+                    command_entry(next[at] as u64, timestamp),
                 );
             }
             if random.bool() {
-                merged.extend(drain(&mut merge));
+                merged.extend(drain_merged(&mut merge));
             }
         }
-        merged.extend(drain(&mut merge));
+        merged.extend(drain_merged(&mut merge));
         assert_eq!(merged, expected, "seed {seed}");
     }
 }
 
 #[test]
 fn an_idle_lane_appends_one_empty_entry_to_catch_up() {
-    let mut merge = merge(&[A, B]);
+    let mut merge = new_merge(&[A, B]);
     assert_eq!((merge.wanted(A, WallTime(0)), merge.wanted(B, WallTime(0))), (None, None));
-    // A's entry need not be committed yet, so the two leaders write concurrently.
+    // Lane B is asked to catch up before lane A's entry is committed, so the two leaders write concurrently.
     merge.appended(NOW, A, WallTime(100));
     assert_eq!(merge.wanted(A, WallTime(100)), None);
     assert_eq!(merge.wanted(B, WallTime(0)), Some(WallTime(100)));
     merge.appended(NOW, B, WallTime(100));
     assert_eq!((merge.wanted(A, WallTime(100)), merge.wanted(B, WallTime(100))), (None, None));
     merge.committed(NOW, B, empty_entry(1, 100));
-    merge.committed(NOW, A, commands(1, 100));
-    assert_eq!(drain(&mut merge), [(A, 100), (B, 100)], "at rest nothing is left");
+    merge.committed(NOW, A, command_entry(1, 100));
+    assert_eq!(drain_merged(&mut merge), [(A, 100), (B, 100)], "at rest nothing is left");
 }
 
 #[test]
 fn a_write_may_be_answered_when_nothing_can_come_before_it() {
-    let mut merge = merge(&[A, B]);
-    merge.committed(NOW, A, commands(1, 100));
-    merge.committed(NOW, A, commands(2, 110));
+    let mut merge = new_merge(&[A, B]);
+    merge.committed(NOW, A, command_entry(1, 100));
+    merge.committed(NOW, A, command_entry(2, 110));
     assert_eq!(merge.fixed_index(A), Index(0), "what B stamps next may be lower");
-    merge.committed(NOW, B, commands(1, 105));
+    merge.committed(NOW, B, command_entry(1, 105));
     assert_eq!((merge.fixed_index(A), merge.fixed_index(B)), (Index(1), Index(1)));
     // Merging the entries must not change `fixed_index`, because their order was already final.
-    assert_eq!(drain(&mut merge), [(A, 100), (B, 105)]);
+    assert_eq!(drain_merged(&mut merge), [(A, 100), (B, 105)]);
     assert_eq!((merge.fixed_index(A), merge.fixed_index(B)), (Index(1), Index(1)));
 }
 
 #[test]
 fn order_is_not_final_after_a_pending_lane_change() {
-    let mut merge = merge(&[A, B]);
-    merge.committed(NOW, A, entry(1, 50, Content::RemoveLane(B)));
-    merge.committed(NOW, B, commands(1, 60));
-    merge.committed(NOW, A, commands(2, 70));
+    let mut merge = new_merge(&[A, B]);
+    merge.committed(NOW, A, make_entry(1, 50, Content::RemoveLane(B)));
+    merge.committed(NOW, B, command_entry(1, 60));
+    merge.committed(NOW, A, command_entry(2, 70));
     assert_eq!(merge.fixed_index(B), Index(0), "it never happens");
-    assert_eq!(drain(&mut merge), [(A, 50), (A, 70)]);
+    assert_eq!(drain_merged(&mut merge), [(A, 50), (A, 70)]);
     assert_eq!(merge.fixed_index(B), Index(0));
     assert_eq!(merge.admit(B, 1), Err(Refusal::NoPart(B)));
     // Later entries of the removed lane are ignored.
-    merge.committed(NOW, B, commands(2, 80));
-    merge.committed(NOW, A, entry(3, 80, Content::RemoveLane(A)));
-    merge.committed(NOW, A, commands(4, 90));
-    assert_eq!(drain(&mut merge), [(A, 80), (A, 90)], "the last lane stays");
+    merge.committed(NOW, B, command_entry(2, 80));
+    merge.committed(NOW, A, make_entry(3, 80, Content::RemoveLane(A)));
+    merge.committed(NOW, A, command_entry(4, 90));
+    assert_eq!(drain_merged(&mut merge), [(A, 80), (A, 90)], "the last lane stays");
 }
 
 #[test]
 fn a_read_waits_for_all_entries_up_to_its_timestamp() {
-    let mut merge = merge(&[A, B, C]);
+    let mut merge = new_merge(&[A, B, C]);
     assert_eq!(merge.read_index(B, Index(1)), Ok(None), "not known here yet");
-    // A write through C at timestamp 100 was acknowledged once A and B had reached 100.
+    // Suppose a write through lane C at timestamp 100 was acknowledged, after lanes A and B had reached 100.
     merge.committed(NOW, B, empty_entry(1, 100));
     merge.committed(NOW, A, empty_entry(1, 101));
-    assert_eq!(drain(&mut merge), []);
+    assert_eq!(drain_merged(&mut merge), []);
     assert_eq!(merge.read_index(B, Index(1)), Ok(None));
-    merge.committed(NOW, C, commands(1, 100));
+    merge.committed(NOW, C, command_entry(1, 100));
     assert_eq!(merge.read_index(B, Index(1)), Ok(None), "known, and not handed out");
     assert_eq!(merge.take_merged(NOW).map(|merged| merged.lane), Some(B));
     assert_eq!(merge.read_index(B, Index(1)), Ok(None), "C's entry is of the same moment");
     assert_eq!(merge.take_merged(NOW).map(|merged| merged.lane), Some(C));
     assert_eq!(merge.read_index(B, Index(1)), Ok(Some(Index(2))));
     assert_eq!(merge.read_index(B, Index(0)), Ok(Some(Index(2))), "older ones need no more");
-    assert_eq!(merge.read_index(D, Index(1)), Err(Refusal::NoPart(D)));
+    assert_eq!(merge.read_index(LANE_D, Index(1)), Err(Refusal::NoPart(LANE_D)));
 }
 
 #[test]
 fn a_stalled_lane_blocks_the_merge_and_then_admission() {
-    let mut merge = merge(&[A, B]);
+    let mut merge = new_merge(&[A, B]);
     let large = Content::Commands(Bytes::copy_of(&[7; 200]));
     assert_eq!(merge.admit(A, 1_000), Ok(()), "alone, anything passes");
-    merge.committed(NOW, A, entry(1, 100, large));
+    merge.committed(NOW, A, make_entry(1, 100, large));
     assert_eq!(merge.admit(A, 100), Ok(()));
     let refused = merge.admit(A, 200).expect_err("too much");
     assert_eq!(refused, Refusal::Stalled { lane: B, bytes: 264 });
@@ -185,49 +184,49 @@ fn a_stalled_lane_blocks_the_merge_and_then_admission() {
 
 #[test]
 fn a_cut_is_consistent_across_lanes() {
-    let mut merge = merge(&[A, B]);
+    let mut merge = new_merge(&[A, B]);
     let members = Bytes::copy_of(b"n1 n2 n3");
-    merge.committed(NOW, A, entry(1, 100, Content::Configuration(members.clone())));
-    merge.committed(NOW, A, commands(2, 110));
+    merge.committed(NOW, A, make_entry(1, 100, Content::Configuration(members.clone())));
+    merge.committed(NOW, A, command_entry(2, 110));
     merge.committed(NOW, B, empty_entry(1, 105));
-    assert_eq!(drain(&mut merge), [(A, 100), (B, 105)]);
+    assert_eq!(drain_merged(&mut merge), [(A, 100), (B, 105)]);
     let cut = merge.cut();
     assert_eq!(
         (cut.index, cut.lanes[&A].index, cut.lanes[&B].index),
         (Index(2), Index(1), Index(1))
     );
     assert_eq!((&cut.lanes[&A].configuration, cut.lanes[&A].timestamp), (&members, WallTime(100)));
-    // A replica that restarts from the cut merges later entries and skips earlier ones.
+    // A replica that restarts from a snapshot's merge position merges later entries and skips earlier ones.
     let mut restarted = Merge::new(CONFIG, cut.clone());
-    restarted.committed(NOW, A, entry(1, 100, Content::Configuration(members)));
-    restarted.committed(NOW, A, commands(2, 110));
+    restarted.committed(NOW, A, make_entry(1, 100, Content::Configuration(members)));
+    restarted.committed(NOW, A, command_entry(2, 110));
     restarted.committed(NOW, B, empty_entry(2, 120));
-    assert_eq!(drain(&mut restarted), [(A, 110)]);
+    assert_eq!(drain_merged(&mut restarted), [(A, 110)]);
     assert!(!restarted.install(cut), "an older state is not wanted");
-    // A lagging replica installs the cut, and keeps the later entries that it has queued.
-    merge.committed(NOW, A, commands(3, 130));
+    // A lagging replica jumps to a snapshot's merge position, and keeps the later entries that it has queued.
+    merge.committed(NOW, A, command_entry(3, 130));
     assert!(merge.install(restarted.cut()));
     merge.committed(NOW, B, empty_entry(2, 130));
-    assert_eq!(drain(&mut merge), [(A, 130), (B, 130)]);
+    assert_eq!(drain_merged(&mut merge), [(A, 130), (B, 130)]);
 }
 
 #[test]
 fn a_lane_joins_at_a_fixed_merge_position() {
-    let mut merge = merge(&[A, B]);
+    let mut merge = new_merge(&[A, B]);
     assert_eq!(merge.admit(C, 1), Err(Refusal::NoPart(C)));
     // The empty entry of C's first leader precedes `AddLane`, so it is not merged.
     merge.committed(NOW, C, empty_entry(1, 1));
-    merge.committed(NOW, A, entry(1, 100, Content::AddLane(C)));
+    merge.committed(NOW, A, make_entry(1, 100, Content::AddLane(C)));
     merge.committed(NOW, B, empty_entry(1, 120));
-    assert_eq!(drain(&mut merge), [], "what C holds up to there is not known yet");
+    assert_eq!(drain_merged(&mut merge), [], "what C holds up to there is not known yet");
     assert_eq!(merge.wanted(C, WallTime(1)), Some(WallTime(100)));
-    assert_eq!(merge.wanted(D, WallTime(1)), None);
+    assert_eq!(merge.wanted(LANE_D, WallTime(1)), None);
     merge.committed(NOW, C, empty_entry(2, 100));
-    assert_eq!(drain(&mut merge), [(A, 100)]);
+    assert_eq!(drain_merged(&mut merge), [(A, 100)]);
     assert_eq!((merge.admit(C, 1), merge.cut().lanes[&C].index), (Ok(()), Index(2)));
-    merge.committed(NOW, C, commands(3, 110));
-    merge.committed(NOW, A, entry(2, 120, Content::AddLane(C)));
-    assert_eq!(drain(&mut merge), [(C, 110)]);
+    merge.committed(NOW, C, command_entry(3, 110));
+    merge.committed(NOW, A, make_entry(2, 120, Content::AddLane(C)));
+    assert_eq!(drain_merged(&mut merge), [(C, 110)]);
     merge.committed(NOW, C, empty_entry(4, 120));
-    assert_eq!(drain(&mut merge), [(A, 120), (B, 120), (C, 120)], "once is enough");
+    assert_eq!(drain_merged(&mut merge), [(A, 120), (B, 120), (C, 120)], "once is enough");
 }

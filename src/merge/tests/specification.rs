@@ -7,19 +7,18 @@ use sunstar_base::{Bytes, GroupId, Index, WallTime};
 use crate::{Content, Entry};
 
 /// A client ID and the sequence number of one of its writes. Number 0 opens a session.
-pub(super) type Write = (usize, u64);
+pub(super) type WriteId = (usize, u64);
 
-/// A command of the test state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Command {
-    pub(super) write: Write,
+    pub(super) write_id: WriteId,
     /// The session's id, or 0 in the command that opens a session.
     pub(super) session: Index,
 }
 
 impl Command {
     pub(super) fn encode(self) -> Content {
-        let Self { write: (client, number), session } = self;
+        let Self { write_id: (client, number), session } = self;
         let words = [client as u64, number, session.0];
         Content::Commands(Bytes::copy_of(&words.map(u64::to_le_bytes).concat()))
     }
@@ -28,23 +27,22 @@ impl Command {
         let (words, _) = bytes.as_chunks::<8>();
         let word = |at: usize| u64::from_le_bytes(words[at]);
         let client = usize::try_from(word(0)).expect("as encoded");
-        Self { write: (client, word(1)), session: Index(word(2)) }
+        Self { write_id: (client, word(1)), session: Index(word(2)) }
     }
 }
 
-/// The expected result of merging a set of logs.
 #[derive(Debug, Default)]
 pub(super) struct ExpectedMerge {
     /// The lane and index of each merged entry, in order.
     pub(super) order: Vec<(GroupId, Index)>,
     /// The writes of clients, in the order of their execution: each once.
-    pub(super) writes: Vec<Write>,
-    pub(super) coverage: Coverage,
+    pub(super) writes: Vec<WriteId>,
+    pub(super) coverage: CoverageCounts,
 }
 
 /// Counts of merge situations that the test must cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Coverage {
+pub(super) struct CoverageCounts {
     pub(super) duplicates: usize,
     /// The number of command entries whose timestamp equals that of the preceding entry from another lane.
     pub(super) ties: usize,
@@ -65,7 +63,7 @@ pub(super) fn reference_merge(
     let mut lanes: BTreeMap<GroupId, WallTime> =
         first.iter().map(|&lane| (lane, WallTime(0))).collect();
     let (mut specified, mut known) = (ExpectedMerge::default(), BTreeSet::new());
-    let (mut coverage, mut last) = (Coverage::default(), WallTime(0));
+    let (mut coverage, mut last) = (CoverageCounts::default(), WallTime(0));
     for (lane, entry) in all {
         if lanes.get(&lane).is_none_or(|&since| entry.timestamp <= since) {
             continue;
@@ -74,13 +72,13 @@ pub(super) fn reference_merge(
         let tied = std::mem::replace(&mut last, entry.timestamp) == entry.timestamp;
         match &entry.content {
             Content::Commands(bytes) => {
-                let Command { write, .. } = Command::decode(bytes);
+                let Command { write_id, .. } = Command::decode(bytes);
                 coverage.ties += usize::from(tied);
                 // Skip write 0, which opens a session: a client may open several sessions, but uses only one.
-                if write.1 > 0 && known.insert(write) {
-                    specified.writes.push(write);
+                if write_id.1 > 0 && known.insert(write_id) {
+                    specified.writes.push(write_id);
                 } else {
-                    coverage.duplicates += usize::from(write.1 > 0);
+                    coverage.duplicates += usize::from(write_id.1 > 0);
                 }
             }
             Content::AddLane(new) if Some(*new) > newest => {

@@ -14,7 +14,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A transaction across groups has locked keys for over 30 s, so commands on them fail",
         remedy: "The transaction is very large, or another of its groups is down. Bring that group back, and the keys are freed.",
         check: Check::Core(|_, core| {
-            let millis = core.meters.cross_group.oldest_hold_ms;
+            let millis = core.meters.txn_stats.oldest_hold_ms;
             (millis > 30_000)
                 .then(|| format!("has a slot that a transaction has held for {} s", millis / 1_000))
         }),
@@ -85,13 +85,13 @@ pub(super) const RULES: &[Rule] = &[
 ];
 
 fn failing_commands(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
-    let errors = last_minute.delta(|it| it.commands.error_count());
-    if errors < 20 || errors <= last_minute.delta(|it| it.commands.count()) / 10 {
+    let errors = last_minute.increase(|it| it.commands.error_count());
+    if errors < 20 || errors <= last_minute.increase(|it| it.commands.count()) / 10 {
         return None;
     }
     let names = last_minute.to.commands.errors.keys();
     let name =
-        names.max_by_key(|name| last_minute.delta(|it| it.commands.count_for_error(name)))?;
+        names.max_by_key(|name| last_minute.increase(|it| it.commands.count_for_error(name)))?;
     Some(format!("{errors} commands failed on {node} in the last minute, most often with {name}"))
 }
 

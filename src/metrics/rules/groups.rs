@@ -24,7 +24,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A new cluster is adopting its version",
         remedy: "Wait a moment.",
-        check: Check::Readiness(changing_versions),
+        check: Check::Readiness(check_version_change),
     },
     Rule {
         name: "commit_stalled",
@@ -120,7 +120,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("1h"),
         condition: "A group's voters are not those of the shard map",
         remedy: "If this lasts, check that the new members are up and have room.",
-        check: Check::Members(changing_members),
+        check: Check::Members(check_member_change),
     },
     Rule {
         name: "replica_down",
@@ -215,7 +215,7 @@ pub const CATCHING_UP: Rule = Rule {
     alert_after: Some("15m"),
     condition: "After its start, the node applies its log and what it has missed",
     remedy: "Wait, and restart no other node meanwhile.",
-    check: Check::Readiness(catching_up),
+    check: Check::Readiness(check_catching_up),
 };
 
 /// The rule for a group with migrating slots. `ctl health` also evaluates it directly.
@@ -297,7 +297,7 @@ fn missing_leaders(report: &NodeReport) -> Violations {
 }
 
 /// Reports replicas that are still applying their log. Leaderless ones are covered by other rules.
-fn catching_up(report: &NodeReport) -> Violations {
+fn check_catching_up(report: &NodeReport) -> Violations {
     let behind = report.replicas().filter(|it| it.catching_up > 0 && it.unready_reason().is_none());
     let (groups, entries): (Vec<_>, Vec<_>) = behind.map(|it| (it.group, it.catching_up)).unzip();
     let (node, entries) = (report.node, entries.iter().sum::<u64>());
@@ -312,7 +312,7 @@ fn catching_up(report: &NodeReport) -> Violations {
 
 /// Finds groups that are still adopting the cluster version. Applies only to a new cluster, since an upgrade must not
 /// make all nodes unready at once.
-fn changing_versions(report: &NodeReport) -> Violations {
+fn check_version_change(report: &NodeReport) -> Violations {
     let is_new = report.epoch == FIRST_EPOCH && report.replicas().all(|it| it.keys == 0);
     let version = report.version_at_hand;
     let check = |it: &GroupStatus| {
@@ -340,7 +340,7 @@ fn frequent_elections(facts: &RuleInput<'_>) -> Violations {
     facts.report.replicas().filter_map(check).collect()
 }
 
-fn changing_members(led: &LedGroup<'_>) -> Violations {
+fn check_member_change(led: &LedGroup<'_>) -> Violations {
     let GroupMembers { group, voters, outgoing, voters_next, .. } = led.members;
     let mut voters = voters.clone();
     voters.cold_sort();

@@ -47,11 +47,11 @@ fn check_cross_group_load(
     RuleInput { node, report, last_minute, .. }: &RuleInput<'_>,
 ) -> Option<String> {
     let of_core = |core: &CoreReport| {
-        let cross = &core.meters.cross_group;
+        let cross = &core.meters.txn_stats;
         cross.committed + cross.reads + cross.pipelined
     };
-    let crossing = last_minute.delta(|it| it.report.sum(of_core));
-    if crossing < 1_000 || crossing < last_minute.delta(|it| it.commands.count()) / 4 {
+    let crossing = last_minute.increase(|it| it.report.sum(of_core));
+    if crossing < 1_000 || crossing < last_minute.increase(|it| it.commands.count()) / 4 {
         return None;
     }
     let owners = report.keys.groups.len();

@@ -166,7 +166,7 @@ pub fn check_group(group: &LedGroup<'_>) -> Vec<Finding> {
 /// Applies the rules about one replica on `node`.
 pub fn check_replica(node: NodeId, replica: &Replica<'_>) -> Vec<Finding> {
     let apply = |rule: &Rule| match rule.check {
-        Check::Replica(check) => rule.findings(replica.check(node, check)),
+        Check::Replica(check) => rule.findings(replica.run_check(node, check)),
         _ => Vec::new(),
     };
     all().flat_map(apply).collect()
@@ -236,14 +236,14 @@ impl Rule {
                 report.peers.iter().filter_map(|it| with_subject(it.node, check(facts, it))),
             ),
             Check::Replica(check) => self.findings(
-                report.replicas().filter_map(|it| Replica::from_status(it).check(node, check)),
+                report.replicas().filter_map(|it| Replica::from_status(it).run_check(node, check)),
             ),
             Check::Leader(check) => self.findings(
                 report.led_groups().filter_map(|(_, it)| with_subject(it.group, check(facts, it))),
             ),
             Check::Members(check) => self.findings(led_groups(report).flat_map(|it| check(&it))),
             Check::Rate(min, what, counter) => {
-                let count = facts.last_minute.delta(counter);
+                let count = facts.last_minute.increase(counter);
                 let message = || format!("{node}: {what} in the last minute: {count}");
                 self.findings(with_subject(node, (count >= min).then(message)))
             }
@@ -292,7 +292,7 @@ impl Replica<'_> {
         Self { group, doubt, quarantined, recovering, stalled, lanes: lanes.collect() }
     }
 
-    fn check(
+    fn run_check(
         &self,
         node: NodeId,
         check: fn(&Replica<'_>) -> Option<String>,

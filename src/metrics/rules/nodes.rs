@@ -24,8 +24,9 @@ pub(super) const RULES: &[Rule] = &[
         condition: "Another node was lost three times within a minute",
         remedy: "Look for crashes in its log, and for packet loss.",
         check: Check::Peer(|facts, peer| {
-            let losses =
-                facts.last_minute.delta(|it| it.report.peer(peer.node).map_or(0, |it| it.losses));
+            let losses = facts
+                .last_minute
+                .increase(|it| it.report.peer(peer.node).map_or(0, |it| it.losses));
             (losses >= 3)
                 .then(|| format!("{} was lost {losses} times in the last minute", peer.node))
         }),
@@ -59,7 +60,8 @@ pub(super) const RULES: &[Rule] = &[
         condition: "Another node is up, but commands cannot be forwarded to its client address",
         remedy: "Check its `--client-addr` and `--join-as`, its limit on clients, and the network to that port.",
         check: Check::Peer(|RuleInput { report, .. }, &PeerReport { node, up, watched, .. }| {
-            let fails = report.cores.iter().any(|core| core.meters.unresponsive.contains(&node));
+            let fails =
+                report.cores.iter().any(|core| core.meters.unresponsive_nodes.contains(&node));
             let address = &report.map.node(node)?.client_address;
             (up && watched && fails).then(|| {
                 format!("{node} is up, but does not answer at its client address {address}")

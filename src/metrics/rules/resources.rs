@@ -30,7 +30,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "Free space is under 5%, or under the state plus two segments per core",
         remedy: "Free space or enlarge the volume.",
-        check: Check::Node(low_disk),
+        check: Check::Node(check_disk_space),
     },
     Rule {
         name: "disk_stalled",
@@ -40,7 +40,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A log write has been in flight for 5 seconds",
         remedy: "Check the device and the kernel log.",
         check: Check::Core(|_, core| {
-            let seconds = core.meters.oldest_log_write.0 / 1_000_000;
+            let seconds = core.meters.oldest_write_age.0 / 1_000_000;
             (seconds >= 5).then(|| format!("has waited {seconds} s for a log write"))
         }),
     },
@@ -52,7 +52,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "The median of 10 or more log writes in a minute is over 100 ms",
         remedy: "Check the device, its I/O limits and its other users.",
         check: Check::Node(|facts| {
-            let writes = facts.last_minute.log_writes();
+            let writes = facts.last_minute.log_write_times();
             let millis = writes.percentile(50).filter(|_| writes.count() >= 10)?.0 / 1_000;
             (millis > 100).then(|| format!("log writes on {} take {millis} ms", facts.node))
         }),
@@ -103,7 +103,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A core stalled for over a second three times within a minute",
         remedy: "Look for CPU throttling, swapping or a paused machine.",
         check: Check::Core(|facts, core| {
-            let stalls = facts.last_minute.core_growth(core, |it| it.stalls);
+            let stalls = facts.last_minute.core_increase(core, |it| it.stalls);
             (stalls >= 3).then(|| format!("stalled {stalls} times in the last minute"))
         }),
     },
@@ -126,22 +126,22 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "Connections and files take about 75% of the descriptor limit",
         remedy: "Raise the limit on open files, or look for leaked connections.",
-        check: Check::Node(few_descriptors),
+        check: Check::Node(check_descriptors),
     },
 ];
 
 /// Reports low disk space. The threshold includes the state size, because freeing a segment may require new snapshots
 /// of all groups.
-fn low_disk(facts: &RuleInput<'_>) -> Option<String> {
+fn check_disk_space(facts: &RuleInput<'_>) -> Option<String> {
     let host = &facts.last_interval.to.host;
-    let Volume { size, available } = host.volume.filter(|volume| volume.size > 0)?;
+    let Volume { size, available } = host.disk_space.filter(|volume| volume.size > 0)?;
     let needed = facts.report.sum(|core| core.status.state_bytes + 2 * host.segment_bytes);
     (available < needed.max(size / 20)).then(|| {
         format!("the disk of {} has {} of {} MiB free", facts.node, available >> 20, size >> 20)
     })
 }
 
-fn few_descriptors(facts: &RuleInput<'_>) -> Option<String> {
+fn check_descriptors(facts: &RuleInput<'_>) -> Option<String> {
     let (node, max) = (facts.node, facts.last_interval.to.host.descriptors_max?);
     let connections = facts.report.sum(|core| core.connections as u64);
     let files = facts.report.sum(|core| FILES_PER_CORE + core.status.log_segments);

@@ -33,14 +33,15 @@ fn the_manual_lists_every_metric_and_rule() {
 fn alert_file_matches_the_rules() {
     assert_generated(
         "tools/monitoring/alerts.yml",
-        &rules::all().filter_map(alert).collect::<String>(),
+        &rules::all().filter_map(prometheus_alert).collect::<String>(),
     );
 }
 
 #[test]
 fn the_dashboard_uses_only_metrics_that_exist() {
     let known: BTreeSet<_> = SECTIONS.iter().flat_map(|(_, it)| *it).map(exposed_name).collect();
-    let dashboard = std::fs::read_to_string(path("tools/monitoring/dashboard.json")).unwrap();
+    let dashboard =
+        std::fs::read_to_string(repository_path("tools/monitoring/dashboard.json")).unwrap();
     let words = dashboard.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
     let used: Vec<_> = words.filter(|word| word.starts_with("sunstar_")).collect();
     assert!(used.len() > 20);
@@ -53,13 +54,13 @@ fn the_dashboard_uses_only_metrics_that_exist() {
 }
 
 fn assert_generated(file: &str, generated: &str) {
-    let text = std::fs::read_to_string(path(file)).unwrap();
+    let text = std::fs::read_to_string(repository_path(file)).unwrap();
     let mark = text.find(GENERATED_MARKER).unwrap();
     let head = &text[..=mark + text[mark..].find('\n').unwrap()];
-    expect_file![path(file)].assert_eq(&format!("{head}{generated}"));
+    expect_file![repository_path(file)].assert_eq(&format!("{head}{generated}"));
 }
 
-fn path(file: &str) -> String {
+fn repository_path(file: &str) -> String {
     format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -80,7 +81,7 @@ fn rule_row(rule: &Rule) -> String {
     format!("| `{name}` | {severity}{unready} | {condition} | {grace_s}s | {after} | {remedy} |\n")
 }
 
-fn alert(rule: &Rule) -> Option<String> {
+fn prometheus_alert(rule: &Rule) -> Option<String> {
     let Rule { name, condition, remedy, .. } = rule;
     let title: String = name.split('_').map(|it| it[..1].to_uppercase() + &it[1..]).collect();
     let (severity, after) = (rule.severity.name(), rule.alert_after?);

@@ -2,7 +2,7 @@
 
 use sunstar_base::Micros;
 
-use super::{healthy_report, map, run_monitor};
+use super::{healthy_report, run_monitor, test_map};
 use crate::keys::node_load;
 use crate::sample::SampleSpan;
 use crate::{HostStats, KeysReport, Sample};
@@ -11,9 +11,9 @@ use crate::{HostStats, KeysReport, Sample};
 fn cross_group_load_triggers_advice_to_use_fewer_groups() {
     let is_advised = |nodes, groups, per_sample| {
         let digests = run_monitor(30, |Sample { report, .. }, number| {
-            report.map = map(nodes, groups);
+            report.map = test_map(nodes, groups);
             report.keys = KeysReport::new(&report.map, None, None);
-            report.cores[0].meters.cross_group.committed = number * per_sample;
+            report.cores[0].meters.txn_stats.committed = number * per_sample;
         });
         digests[29].problem_counts.contains_key("keys_apart")
     };

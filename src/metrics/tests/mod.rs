@@ -17,10 +17,9 @@ use crate::{
     SecurityReport,
 };
 
-/// The Unix time of the first sample, in seconds.
 const START_UNIX_SECS: u64 = 1_800_000_000;
 
-fn map(nodes: u64, groups: u32) -> Arc<ShardMap> {
+fn test_map(nodes: u64, groups: u32) -> Arc<ShardMap> {
     let info = |id| NodeInfo {
         id: NodeId(id),
         client_address: format!("n{id}:1"),
@@ -71,7 +70,7 @@ fn healthy_report() -> NodeReport {
         peers: vec![peer(2), peer(3)],
         refused: Vec::new(),
         version_at_hand: ClusterVersion::NEWEST,
-        map: map(3, 1),
+        map: test_map(3, 1),
         keys: crate::KeysReport::default(),
         awaits_gathering: false,
         redirects_redis: false,

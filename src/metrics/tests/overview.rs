@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use sunstar_base::{ClusterId, GroupId, NodeId, Term, WallTime};
 use sunstar_peering::ClockOffset;
 
-use super::{map, peer, run_monitor};
+use super::{peer, run_monitor, test_map};
 use crate::{ClusterHealth, Digest, PeerReport, RedisListener};
 
 /// Returns the summary of a node that answers 50 commands per second and cannot reach n3.
@@ -19,13 +19,13 @@ fn busy_digest(samples: u64) -> Digest {
     digests.pop().unwrap()
 }
 
-fn overview(own: Digest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
+fn overview_json(own: Digest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
     let survey = ClusterHealth {
         plan_status: None,
         node: NodeId(1),
         cluster: ClusterId(7),
         wall_time: WallTime(own.at_ms * 1_000),
-        map: map(peers.len() as u64 + 1, 1),
+        map: test_map(peers.len() as u64 + 1, 1),
         own_digest: Arc::new(own),
         peers: peers.into_iter().map(|(peer, bytes)| (peer, Some(bytes.into()))).collect(),
         is_complete: true,
@@ -42,7 +42,7 @@ fn rates_sum_despite_clock_skew_and_down_nodes_add_only_history() {
     let clock = Some(ClockOffset { ahead_us: 3_600_000_000, within_us: 0 });
     let ahead = (PeerReport { clock, ..peer(2) }, busy_digest(5).shift_times(3_600_000).encode());
     let dead = (PeerReport { up: false, ..peer(3) }, busy_digest(3).encode());
-    let overview = overview(busy_digest(5), vec![ahead, dead]);
+    let overview = overview_json(busy_digest(5), vec![ahead, dead]);
     assert_eq!(command_rates(&overview), [150, 150, 100, 100]);
     assert!(overview["nodes"][2]["load"].is_null());
     let problems = overview["problems"].as_array().unwrap();
@@ -54,7 +54,7 @@ fn rates_sum_despite_clock_skew_and_down_nodes_add_only_history() {
 fn the_leader_with_the_highest_term_is_shown() {
     let mut newer = busy_digest(1);
     (newer.groups[0].leader, newer.groups[0].term) = (NodeId(2), Term(9));
-    let overview = overview(
+    let overview = overview_json(
         busy_digest(1),
         vec![(peer(2), newer.encode()), (peer(3), busy_digest(1).encode())],
     );
@@ -64,7 +64,7 @@ fn the_leader_with_the_highest_term_is_shown() {
 #[test]
 fn unserved_keys_are_counted_from_surviving_replicas() {
     let down = |node, digest: Digest| (PeerReport { up: false, ..peer(node) }, digest.encode());
-    let unserved = |own, peers| overview(own, peers)["unserved"].take();
+    let unserved = |own, peers| overview_json(own, peers)["unserved"].take();
     let (idle, mut leader) = (Digest::default, busy_digest(1));
     leader.groups[0].keys = 70;
     let survivor = || {
@@ -95,18 +95,18 @@ fn a_move_that_both_ends_report_is_shown_once() {
     let (g1, g2) = (GroupId(1), GroupId(2));
     let giver = Digest { in_transit: vec![(0, 99, g1), (100, 109, g2)], ..busy_digest(1) };
     let taker = Digest { in_transit: vec![(40, 59, g1)], ..busy_digest(1) };
-    let overview = overview(giver, vec![(peer(2), taker.encode())]);
+    let overview = overview_json(giver, vec![(peer(2), taker.encode())]);
     assert_eq!(overview["in_transit"], json!([[0, 99, 1], [100, 109, 2]]));
 }
 
 #[test]
 fn cross_group_load_is_shown_only_for_nodes_that_have_any() {
     let mut digests = run_monitor(3, |it, n| {
-        let cross = &mut it.report.cores[0].meters.cross_group;
+        let cross = &mut it.report.cores[0].meters.txn_stats;
         (cross.committed, cross.conflicts) = (100 * n, 6 * n);
         (cross.held_slots, cross.oldest_hold_ms) = (4, 1_500);
     });
-    let overview = overview(busy_digest(3), vec![(peer(2), digests.pop().unwrap().encode())]);
+    let overview = overview_json(busy_digest(3), vec![(peer(2), digests.pop().unwrap().encode())]);
     assert_eq!(overview["nodes"][0]["load"].get("cross_group"), None);
     assert_eq!(
         overview["nodes"][1]["load"]["cross_group"],
@@ -120,7 +120,7 @@ fn cross_group_load_is_shown_only_for_nodes_that_have_any() {
 #[test]
 fn missing_digests_are_reported_and_unknown_fields_ignored() {
     let newer = br#"{"novelty":1,"problems":[{"rule":"new","severity":"critical"}]}"#.to_vec();
-    let overview = overview(busy_digest(1), vec![(peer(2), Vec::new()), (peer(3), newer)]);
+    let overview = overview_json(busy_digest(1), vec![(peer(2), Vec::new()), (peer(3), newer)]);
     assert_eq!(overview["problems"][0]["rule"], "new");
     assert_eq!(overview["problems"][1]["rule"], "node_not_reporting");
 }
@@ -130,7 +130,8 @@ fn digests_and_the_overview_of_the_largest_cluster_stay_small() {
     let digest = busy_digest(200);
     let bytes = digest.encode();
     assert!(bytes.len() < 6_000, "{}", bytes.len());
-    let overview = overview(digest, (2..=256).map(|node| (peer(node), bytes.clone())).collect());
+    let overview =
+        overview_json(digest, (2..=256).map(|node| (peer(node), bytes.clone())).collect());
     assert_eq!(command_rates(&overview), [256 * 50; 148]);
     assert!(overview.to_string().len() < 100_000);
 }
@@ -145,7 +146,7 @@ fn redis_mode_check_ignores_down_nodes_and_unknown_modes() {
     };
     let differs = |up, modes: Option<&[bool]>| {
         let other = (PeerReport { up, ..peer(2) }, serving(modes).encode());
-        let overview = overview(serving(Some(&[true])), vec![other]);
+        let overview = overview_json(serving(Some(&[true])), vec![other]);
         assert_eq!(overview["verdict"], "healthy");
         overview["causes"][0]["rule"] == "redis_modes_differ"
     };
@@ -158,7 +159,7 @@ fn redis_mode_check_ignores_down_nodes_and_unknown_modes() {
 fn removed_node_is_not_reported_as_down() {
     assert_eq!(busy_digest(5).problems[0].subject, "n3");
     assert_eq!(
-        overview(busy_digest(5), vec![(peer(2), busy_digest(5).encode())])["problems"],
+        overview_json(busy_digest(5), vec![(peer(2), busy_digest(5).encode())])["problems"],
         json!([])
     );
 }

@@ -14,7 +14,7 @@ use crate::{HostStats, RequestTracker, Sample, Scrape};
 
 const GROUP: GroupId = GroupId(1);
 
-fn reply(request: u64, outcome: Outcome, statuses: &[Status], out: &mut Vec<u8>) {
+fn encode_reply(request: u64, outcome: Outcome, statuses: &[Status], out: &mut Vec<u8>) {
     let mut builder = ReplyBuilder::new();
     for &status in statuses {
         builder.push(Answer { status, number: 0, index: Index(1), position: 0 }, None);
@@ -30,10 +30,10 @@ fn commands_are_counted_once_by_name_and_outcome() {
     builder.encode_read(1, GROUP, &mut frames);
     builder.encode_read(2, GROUP, &mut frames);
     encode_open_session(3, GROUP, &mut frames);
-    reply(0, Outcome::Overloaded, &[], &mut replies);
-    reply(3, Outcome::Ok, &[], &mut replies);
-    reply(2, Outcome::Overloaded, &[], &mut replies);
-    reply(1, Outcome::Ok, &[Status::Ok, Status::NotFound, Status::Ok], &mut replies);
+    encode_reply(0, Outcome::Overloaded, &[], &mut replies);
+    encode_reply(3, Outcome::Ok, &[], &mut replies);
+    encode_reply(2, Outcome::Overloaded, &[], &mut replies);
+    encode_reply(1, Outcome::Ok, &[Status::Ok, Status::NotFound, Status::Ok], &mut replies);
 
     let (mut requests, stays, leaves) =
         (RequestTracker::default(), ConnectionId(1), ConnectionId(2));

@@ -4,14 +4,14 @@ use sunstar_base::{GroupId, Index, Micros, NodeId, Time, WallTime};
 use sunstar_placement::{GroupInfo, ShardMap};
 use sunstar_reactor::{GroupStatus, LaneStatus};
 
-use super::{START_UNIX_SECS, healthy_report, map, peer, run_monitor};
+use super::{START_UNIX_SECS, healthy_report, peer, run_monitor, test_map};
 use crate::{Digest, HostStats, Monitor, PeerReport, Sample};
 
 fn violations(digest: &Digest) -> Vec<&str> {
     digest.problem_counts.keys().map(String::as_str).collect()
 }
 
-fn replica(sample: &mut Sample) -> &mut GroupStatus {
+fn first_replica(sample: &mut Sample) -> &mut GroupStatus {
     &mut sample.report.cores[0].status.groups[0]
 }
 
@@ -23,23 +23,23 @@ fn rules_trigger_at_their_thresholds() {
     };
     let cases: [(&str, u64, u64, SampleMutator); 21] = [
         ("client_port_unreachable", 9, 2, |it, _, node| {
-            it.report.cores[0].meters.unresponsive.push(NodeId(node));
+            it.report.cores[0].meters.unresponsive_nodes.push(NodeId(node));
         }),
-        ("catching_up", 0, 1, |it, _, entries| replica(it).catching_up = entries),
+        ("catching_up", 0, 1, |it, _, entries| first_replica(it).catching_up = entries),
         ("redis_address_missing", 0, 1, |it, _, flag| it.report.redirects_redis = flag == 1),
         ("majority_down", 299, 300, |it, _, uptime_s| {
             it.report.peers.iter_mut().for_each(|peer| peer.up = false);
-            (it.report.uptime_s, replica(it).leader) = (uptime_s, None);
+            (it.report.uptime_s, first_replica(it).leader) = (uptime_s, None);
         }),
         ("majority_down", 0, 1, |it, _, met| {
             it.report
                 .peers
                 .iter_mut()
                 .for_each(|peer| (peer.up, peer.incarnation.0) = (false, met));
-            replica(it).leader = None;
+            first_replica(it).leader = None;
         }),
         ("memory_full", 0, 1, |it, _, flag| it.report.cores[0].status.memory_full = flag == 1),
-        ("replica_stalled", 0, 1, |it, _, flag| replica(it).stalled = flag == 1),
+        ("replica_stalled", 0, 1, |it, _, flag| first_replica(it).stalled = flag == 1),
         ("memory_high", 899, 900, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
         ("memory_full", 1_000, 1_001, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
         ("core_saturated", 90, 91, |it, n, percent| {
@@ -48,20 +48,21 @@ fn rules_trigger_at_their_thresholds() {
         ("replica_lagging", 1_000, 1_001, |it, _, lag| {
             it.report.cores[0].meters.led_groups[0].replicas[1].lag = lag;
         }),
-        ("group_recovering", 0, 1, |it, _, flag| replica(it).recovering = flag == 1),
-        ("replica_quarantined", 0, 1, |it, _, flag| replica(it).quarantined = flag == 1),
-        ("version_changing", 0, 1, |it, _, flag| replica(it).version -= u8::from(flag == 1)),
+        ("group_recovering", 0, 1, |it, _, flag| first_replica(it).recovering = flag == 1),
+        ("replica_quarantined", 0, 1, |it, _, flag| first_replica(it).quarantined = flag == 1),
+        ("version_changing", 0, 1, |it, _, flag| first_replica(it).version -= u8::from(flag == 1)),
         ("lane_lagging", 3_000_000, 3_001_000, |it, _, lag_us| {
-            replica(it).lanes.push(LaneStatus { lag_us, ..LaneStatus::default() });
+            first_replica(it).lanes.push(LaneStatus { lag_us, ..LaneStatus::default() });
         }),
         ("commit_stalled", 1, 0, |it, n, pace| {
-            (replica(it).last_index, replica(it).commit_index) = (Index(100), Index(n * pace));
+            (first_replica(it).last_index, first_replica(it).commit_index) =
+                (Index(100), Index(n * pace));
         }),
         ("move_stalled", 1, 0, |it, n, pace| {
-            replica(it).arriving = (100 - n * pace).try_into().unwrap();
+            first_replica(it).arriving = (100 - n * pace).try_into().unwrap();
         }),
         ("slot_held", 30_000, 30_500, |it, _, millis| {
-            it.report.cores[0].meters.cross_group.oldest_hold_ms = millis;
+            it.report.cores[0].meters.txn_stats.oldest_hold_ms = millis;
         }),
         ("logins_failing", 9, 10, |it, n, count| it.report.security.failed_logins = n.min(count)),
         ("certificate_expiring", 15 * 86_400, 14 * 86_400, expires),
@@ -78,7 +79,7 @@ fn rules_trigger_at_their_thresholds() {
 fn drained_down_node_gets_no_advice_to_start_it() {
     let problems = |is_drained: bool| {
         let digests = run_monitor(5, |it, _| {
-            let mut map = ShardMap::clone(&map(4, 1));
+            let mut map = ShardMap::clone(&test_map(4, 1));
             map.draining.extend(is_drained.then_some(NodeId(4)));
             it.report.map = map.into();
             it.report.peers.push(PeerReport { up: false, ..peer(4) });
@@ -91,7 +92,7 @@ fn drained_down_node_gets_no_advice_to_start_it() {
 #[test]
 fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
     // g1 on n1,n2,n3 owns all slots, and g2 is on n1,n4,n5.
-    let mut parts = map(5, 2).to_parts();
+    let mut parts = test_map(5, 2).to_parts();
     parts.ranges = vec![(0, 16_383, GroupId(1))];
     parts.groups[1] = GroupInfo::new(GroupId(2), [1, 4, 5].map(NodeId).to_vec(), NodeId(1), 1);
     let map = std::sync::Arc::new(ShardMap::from_parts(parts).unwrap());
@@ -100,8 +101,8 @@ fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
             (it.report.map, it.report.uptime_s) = (map.clone(), 1_000);
             let reached = |id| PeerReport { up: id < 4 && !is_cut_off, ..peer(id) };
             it.report.peers = (2..=5).map(reached).collect();
-            (replica(it).epoch, replica(it).arriving) = (1, arriving.into());
-            replica(it).slots = (16_384 - arriving).into();
+            (first_replica(it).epoch, first_replica(it).arriving) = (1, arriving.into());
+            first_replica(it).slots = (16_384 - arriving).into();
             let idle = GroupStatus { group: GroupId(2), slots, catching_up, ..Default::default() };
             it.report.cores[0].status.groups.push(idle);
         });
@@ -116,7 +117,7 @@ fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
 
 #[test]
 fn spare_node_is_unready_if_it_reaches_only_another_spare() {
-    let mut parts = map(5, 1).to_parts();
+    let mut parts = test_map(5, 1).to_parts();
     for info in [&mut parts.meta, &mut parts.groups[0]] {
         *info = GroupInfo::new(info.id, [2, 3, 4].map(NodeId).to_vec(), NodeId(2), 1);
     }
@@ -138,10 +139,10 @@ fn single_long_stall_is_recorded_but_triggers_no_health_rule() {
     let digests = run_monitor(50, |it, n| {
         let has_stalled = u64::from(n >= 5);
         (it.report.stalls, it.report.cores[0].stalls) = (has_stalled, has_stalled);
-        it.report.cores[0].meters.log_writes.record(Micros(500), 10 * n);
-        it.report.cores[0].meters.log_writes.record(Micros::from_secs(30), has_stalled);
+        it.report.cores[0].meters.log_write_times.record(Micros(500), 10 * n);
+        it.report.cores[0].meters.log_write_times.record(Micros::from_secs(30), has_stalled);
         (it.report.peers[0].up, it.report.peers[0].losses) = (n != 5, has_stalled);
-        replica(it).leader.take_if(|_| n == 5);
+        first_replica(it).leader.take_if(|_| n == 5);
     });
     assert_eq!(digests.iter().flat_map(violations).next(), None);
     assert!(digests[49].events.iter().any(|event| event.text.contains("stalled")));
@@ -160,7 +161,7 @@ fn failed_login_spike_clears_within_a_minute() {
 #[test]
 fn thousands_of_problems_are_counted_and_a_few_are_listed() {
     let leaderless = |group| GroupStatus { group: GroupId(group), ..GroupStatus::default() };
-    let map = map(3, 4_001);
+    let map = test_map(3, 4_001);
     let digests = run_monitor(3, |it, _| {
         it.report.map = map.clone();
         it.report.cores[0].status.groups.extend((2..4_002).map(leaderless));
@@ -180,7 +181,8 @@ fn a_silent_core_is_a_problem_until_it_answers() {
 
 #[test]
 fn removed_node_does_not_report_missing_leaders() {
-    let digests = run_monitor(5, |it, _| (it.report.removed, replica(it).leader) = (true, None));
+    let digests =
+        run_monitor(5, |it, _| (it.report.removed, first_replica(it).leader) = (true, None));
     assert_eq!(violations(&digests[4]), ["node_removed"]);
 }
 
@@ -189,7 +191,7 @@ fn a_pending_upgrade_names_the_nodes_that_hold_it_up() {
     let newest = sunstar_base::ClusterVersion::NEWEST.0;
     let said = |used, (up, knows)| {
         let digests = run_monitor(20, |it, _| {
-            replica(it).version = used;
+            first_replica(it).version = used;
             (it.report.peers[1].up, it.report.peers[1].knows) = (up, knows);
         });
         let problem = digests[19].problems.iter().find(|it| it.rule == "upgrade_pending");

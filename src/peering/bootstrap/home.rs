@@ -3,7 +3,7 @@
 use sunstar_base::ClusterId;
 use sunstar_placement::{NodeInfo, ShardMap};
 
-use super::{Bootstrap, Founding, StartMode};
+use super::{Bootstrap, FoundingConfig, StartMode};
 
 /// The cluster that a node would found, by its own settings.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct Cluster {
     /// The cluster's identity.
     pub cluster: ClusterId,
     /// The node's founding settings, with the founders' hash for the cluster's actual number of lanes.
-    pub founding: Founding,
+    pub founding_config: FoundingConfig,
     /// The number of initial groups; 0 if this data directory must bootstrap none of them.
     pub groups: u32,
     /// The map to start with.
@@ -31,7 +31,7 @@ pub struct Cluster {
 }
 
 impl Bootstrap {
-    /// The cluster that `origin` leads to. `decode` reads a map that another node has sent.
+    /// Returns the cluster for the start mode `origin`. `decode` reads a map that another node has sent.
     ///
     /// # Errors
     /// If that map cannot be read, or the first nodes cannot have the cluster's groups and lanes.
@@ -55,7 +55,7 @@ impl Bootstrap {
             let map = ShardMap::initial(nodes, began.groups).map_err(|error| error.to_string())?;
             map.with_lanes(began.lanes).map_err(|error| error.to_string())?
         };
-        let founding = Founding { founders: began.founders, ..self.founding };
-        Ok(Cluster { cluster, founding, groups, map })
+        let founding_config = FoundingConfig { founders: began.founders, ..self.founding };
+        Ok(Cluster { cluster, founding_config, groups, map })
     }
 }

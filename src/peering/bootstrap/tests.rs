@@ -8,23 +8,23 @@ const SECOND: Micros = Micros::from_secs(1);
 const N1: NodeId = NodeId(1);
 
 fn founders(count: u64) -> Founders {
-    lanes(count).founders(1).unwrap()
+    lane_counts(count).founders(1).unwrap()
 }
 
-fn lanes(count: u64) -> InitialLaneCounts {
+fn lane_counts(count: u64) -> InitialLaneCounts {
     let nodes: Vec<_> = (1..=count).map(|id| (NodeId(id), "")).collect();
     InitialLaneCounts::new("sunstar", &nodes, None)
 }
 
 /// Creates a node with an empty data directory, as one of `count` initial nodes.
-fn blank(node: NodeId, count: u64, state: InitialState, now: Time) -> Bootstrap {
+fn new_node(node: NodeId, count: u64, state: InitialState, now: Time) -> Bootstrap {
     let listed = (1..=count).map(|id| (NodeId(id), format!("n{id}")));
     Bootstrap::new(
         now,
         node,
         listed,
-        Founding { founders: founders(count), groups: None, state },
-        lanes(count),
+        FoundingConfig { founders: founders(count), groups: None, state },
+        lane_counts(count),
         SECOND,
     )
 }
@@ -51,24 +51,27 @@ fn decide(
     Ok(None)
 }
 
-fn member(node: NodeId, cluster: ClusterId, has_met: bool) -> PeerHelloReply {
+fn member_reply(node: NodeId, cluster: ClusterId, has_met: bool) -> PeerHelloReply {
     PeerHelloReply { node, cluster, has_met, map: Some((1, vec![7])), ..PeerHelloReply::default() }
 }
 
 #[test]
 fn a_pause_does_not_count_towards_the_wait_for_peers() {
-    let mut node = blank(N1, 1, InitialState::Auto, Time(0));
+    let mut node = new_node(N1, 1, InitialState::Auto, Time(0));
     node.tick(Time(60_000_000));
     assert_eq!((node.decision(), node.blocker()), (Ok(None), None));
     assert_eq!(decide(&mut node, |_| None), Ok(Some(StartMode::Founder)));
     assert_eq!(node.ticked_at, Time(62_000_000));
-    assert_eq!(blank(N1, 1, InitialState::New, Time(0)).decision(), Ok(Some(StartMode::Founder)));
+    assert_eq!(
+        new_node(N1, 1, InitialState::New, Time(0)).decision(),
+        Ok(Some(StartMode::Founder))
+    );
 }
 
 #[test]
 fn an_older_peer_prevents_founding_but_a_foreign_node_does_not() {
     for (founders, origin) in [(founders(1), None), (founders(2), Some(StartMode::Founder))] {
-        let mut node = blank(N1, 1, InitialState::Auto, Time(0));
+        let mut node = new_node(N1, 1, InitialState::Auto, Time(0));
         let cluster = founders.derived_id(4);
         node.handle_hello(
             Time(0),
@@ -83,8 +86,8 @@ fn an_older_peer_prevents_founding_but_a_foreign_node_does_not() {
 fn one_peer_that_knows_the_node_outweighs_those_that_do_not() {
     let cluster = founders(3).random_id(6, 9);
     let origin = |state, has_met: bool| {
-        let reply = |node| Some(member(node, cluster, has_met && node == NodeId(3)));
-        decide(&mut blank(NodeId(2), 3, state, Time(0)), reply).unwrap()
+        let reply = |node| Some(member_reply(node, cluster, has_met && node == NodeId(3)));
+        decide(&mut new_node(NodeId(2), 3, state, Time(0)), reply).unwrap()
     };
     for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
         assert_eq!(origin(state, true), Some(StartMode::Member(cluster, Some(vec![7]))));
@@ -95,14 +98,15 @@ fn one_peer_that_knows_the_node_outweighs_those_that_do_not() {
 
 #[test]
 fn a_blocked_node_reports_the_reason() {
-    let mut node = blank(NodeId(2), 2, InitialState::Auto, Time(0));
+    let mut node = new_node(NodeId(2), 2, InitialState::Auto, Time(0));
     assert_eq!(
-        decide(&mut node, |node| Some(member(node, founders(3).derived_id(6), false))),
+        decide(&mut node, |node| Some(member_reply(node, founders(3).derived_id(6), false))),
         Ok(None)
     );
     assert!(node.blocker().unwrap().contains("--initial-nodes must be the same"));
     node.founding.groups = Some(24);
-    let refused = decide(&mut node, |node| Some(member(node, founders(2).random_id(6, 9), false)));
+    let refused =
+        decide(&mut node, |node| Some(member_reply(node, founders(2).random_id(6, 9), false)));
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("n1 runs with --groups 6") && refused.contains("set it to 6"));
 }
@@ -113,8 +117,8 @@ fn a_removed_initial_node_never_founds_a_cluster() {
         [(founders(4).random_id(1, 9), false), (founders(4).derived_id(1), true)]
     {
         for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
-            let mut node = blank(N1, 4, state, Time(0));
-            let removed = PeerHelloReply { map: None, ..member(NodeId(4), cluster, has_met) };
+            let mut node = new_node(N1, 4, state, Time(0));
+            let removed = PeerHelloReply { map: None, ..member_reply(NodeId(4), cluster, has_met) };
             assert_eq!(decide(&mut node, |_| Some(removed.clone())), Ok(None));
             assert_eq!(decide(&mut node, |_| None), Ok(None));
             assert!(node.blocker().unwrap().contains("n1 was removed"));
@@ -125,8 +129,8 @@ fn a_removed_initial_node_never_founds_a_cluster() {
 #[test]
 fn an_older_release_that_sends_no_map_is_no_first_start_of_a_cluster_that_exists() {
     let cluster = founders(3).derived_id(6);
-    let reply = |node| Some(PeerHelloReply { map: None, ..member(node, cluster, false) });
-    let origin = |state| decide(&mut blank(N1, 3, state, Time(0)), reply).unwrap();
+    let reply = |node| Some(PeerHelloReply { map: None, ..member_reply(node, cluster, false) });
+    let origin = |state| decide(&mut new_node(N1, 3, state, Time(0)), reply).unwrap();
     assert_eq!(origin(InitialState::Auto), Some(StartMode::FirstStart(cluster)));
     assert_eq!(origin(InitialState::Existing), Some(StartMode::Member(cluster, None)));
 }
@@ -134,8 +138,9 @@ fn an_older_release_that_sends_no_map_is_no_first_start_of_a_cluster_that_exists
 #[test]
 fn a_reply_from_a_replaced_disk_does_not_allow_a_first_start() {
     let cluster = founders(3).random_id(6, 9);
-    let reply = |node| Some(PeerHelloReply { came_later: true, ..member(node, cluster, false) });
-    assert_eq!(decide(&mut blank(N1, 3, InitialState::Auto, Time(0)), reply), Ok(None));
+    let reply =
+        |node| Some(PeerHelloReply { came_later: true, ..member_reply(node, cluster, false) });
+    assert_eq!(decide(&mut new_node(N1, 3, InitialState::Auto, Time(0)), reply), Ok(None));
 }
 
 #[test]
@@ -143,7 +148,7 @@ fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
     for count in [1, 3] {
         let (old, new) = (founders(count).random_id(2, 8), founders(count).random_id(6, 9));
         let cluster_of = |node| if node == NodeId(4) { old } else { new };
-        let mut wiped = blank(N1, count, InitialState::Existing, Time(0));
+        let mut wiped = new_node(N1, count, InitialState::Existing, Time(0));
         wiped.founding.groups = Some(6);
         for node in [NodeId(4), NodeId(5)] {
             let (cluster, address) = (cluster_of(node), Some(node.to_string()));
@@ -152,11 +157,13 @@ fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
                 PeerHello { cluster, node, wanted_node: N1, address, ..PeerHello::default() },
             );
         }
-        let mut origin = decide(&mut wiped, |node| Some(member(node, cluster_of(node), true)));
+        let mut origin =
+            decide(&mut wiped, |node| Some(member_reply(node, cluster_of(node), true)));
         if count == 1 {
             assert!(origin == Ok(None) && wiped.blocker().unwrap().contains("two clusters"));
-            origin =
-                decide(&mut wiped, |node| (node != NodeId(4)).then(|| member(node, new, true)));
+            origin = decide(&mut wiped, |node| {
+                (node != NodeId(4)).then(|| member_reply(node, new, true))
+            });
         }
         assert_eq!(origin, Ok(Some(StartMode::Member(new, Some(vec![7])))));
     }

@@ -3,7 +3,7 @@ use sunstar_placement::NodeInfo;
 
 use super::*;
 
-fn map() -> ShardMap {
+fn test_map() -> ShardMap {
     let node = |id| NodeInfo {
         id: NodeId(id),
         client_address: format!("host{id}:1"),
@@ -12,12 +12,12 @@ fn map() -> ShardMap {
     ShardMap::initial(vec![node(1), node(2), node(3)], 6).expect("three nodes")
 }
 
-fn with_local(check: impl Fn(&LocalNode<'_>)) {
-    let shard_map = map();
+fn with_local_node(check: impl Fn(&LocalNode<'_>)) {
+    let shard_map = test_map();
     check(&LocalNode { cluster: ClusterId(7), node: NodeId(1), smp: 2, shard_map: &shard_map });
 }
 
-fn hello() -> PeerHello {
+fn valid_hello() -> PeerHello {
     PeerHello {
         protocol: PROTOCOL_VERSION,
         cluster: ClusterId(7),
@@ -27,13 +27,13 @@ fn hello() -> PeerHello {
         wanted_core: CoreId(1),
         smp: 2,
         wanted_node: NodeId(1),
-        purpose: PeerPurpose::Link,
+        purpose: PeerPurpose::ReplicaLink,
         epoch: 1,
         address: None,
     }
 }
 
-fn reply() -> PeerHelloReply {
+fn valid_reply() -> PeerHelloReply {
     PeerHelloReply {
         protocol: PROTOCOL_VERSION,
         cluster: ClusterId(7),
@@ -51,17 +51,17 @@ fn reply() -> PeerHelloReply {
 
 #[test]
 fn a_valid_peer_is_admitted() {
-    with_local(|local| assert_eq!(local.check_peer(&hello()), Ok(())));
+    with_local_node(|local| assert_eq!(local.check_peer(&valid_hello()), Ok(())));
 }
 
-type Change = fn(&mut PeerHello);
+type HelloMutation = fn(&mut PeerHello);
 
 #[test]
 fn each_invalid_handshake_gets_its_specific_refusal() {
-    let cases: [(Change, Refusal); 8] = [
-        (|hello| hello.protocol = 9, Refusal::Protocol(9)),
-        (|hello| hello.cluster = ClusterId(8), Refusal::Cluster { theirs: 8, ours: 7 }),
-        (|hello| hello.cluster = ClusterId(0), Refusal::Cluster { theirs: 0, ours: 7 }),
+    let cases: [(HelloMutation, Refusal); 8] = [
+        (|hello| hello.protocol = 9, Refusal::ProtocolMismatch(9)),
+        (|hello| hello.cluster = ClusterId(8), Refusal::WrongCluster { theirs: 8, ours: 7 }),
+        (|hello| hello.cluster = ClusterId(0), Refusal::WrongCluster { theirs: 0, ours: 7 }),
         (
             |hello| hello.wanted_node = NodeId(3),
             Refusal::WrongNode { wanted: NodeId(3), actual: NodeId(1) },
@@ -74,28 +74,28 @@ fn each_invalid_handshake_gets_its_specific_refusal() {
         ),
         (|hello| hello.wanted_core = CoreId(2), Refusal::NoSuchCore { wanted: CoreId(2), smp: 2 }),
     ];
-    with_local(|local| {
+    with_local_node(|local| {
         for (change, refusal) in cases {
-            let mut hello = hello();
+            let mut hello = valid_hello();
             change(&mut hello);
             assert_eq!(local.check_peer(&hello), Err(refusal));
         }
-        let detector = PeerHello { purpose: PeerPurpose::Detector, ..hello() };
+        let detector = PeerHello { purpose: PeerPurpose::FailureDetector, ..valid_hello() };
         assert_eq!(local.check_peer(&detector), Err(Refusal::DetectorCore(CoreId(1))));
     });
 }
 
 #[test]
 fn an_answer_must_come_from_the_node_that_was_called() {
-    with_local(|local| {
-        assert_eq!(local.check_reply(NodeId(2), &reply()), Ok(()));
+    with_local_node(|local| {
+        assert_eq!(local.check_reply(NodeId(2), &valid_reply()), Ok(()));
         assert_eq!(
-            local.check_reply(NodeId(3), &reply()),
+            local.check_reply(NodeId(3), &valid_reply()),
             Err(Refusal::WrongNode { wanted: NodeId(3), actual: NodeId(2) })
         );
-        let coreless = PeerHelloReply { smp: 0, ..reply() };
+        let coreless = PeerHelloReply { smp: 0, ..valid_reply() };
         assert_eq!(local.check_reply(NodeId(2), &coreless), Err(Refusal::NoCores));
-        let myself = PeerHelloReply { node: NodeId(1), ..reply() };
+        let myself = PeerHelloReply { node: NodeId(1), ..valid_reply() };
         assert_eq!(local.check_reply(NodeId(2), &myself), Err(Refusal::DuplicateNodeId(NodeId(1))));
     });
 }
@@ -107,9 +107,12 @@ fn a_client_may_omit_the_cluster_id_but_not_send_a_wrong_one() {
         cluster: ClusterId(cluster),
         group: GroupId(1),
     };
-    with_local(|local| {
+    with_local_node(|local| {
         assert_eq!(local.check_client(&hello(0)), Ok(()));
         assert_eq!(local.check_client(&hello(7)), Ok(()));
-        assert_eq!(local.check_client(&hello(8)), Err(Refusal::Cluster { theirs: 8, ours: 7 }));
+        assert_eq!(
+            local.check_client(&hello(8)),
+            Err(Refusal::WrongCluster { theirs: 8, ours: 7 })
+        );
     });
 }

@@ -13,7 +13,7 @@ use crate::clock_offset::ClockOffset;
 use crate::detector::{Action, silence_max};
 use crate::incarnations::Accepted;
 use crate::output::{Dial, Ending, Output, PeerEvent, ReachedNode};
-use crate::registry::{NoSpace, Store};
+use crate::registry::{NoSpace, Storage};
 
 impl<S: Copy + Ord> Peering<S> {
     /// Handles an event about a peer, sent by another core.
@@ -77,7 +77,7 @@ impl<S: Copy + Ord> Peering<S> {
         (now, wall): (Time, WallTime),
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn Store,
+        store: &mut dyn Storage,
     ) -> Result<(), NoSpace> {
         if self.registry.replace(wall.0 / 1_000_000, node, incarnation, store)? {
             self.node_replaced(now, node);
@@ -93,11 +93,11 @@ impl<S: Copy + Ord> Peering<S> {
             match wish {
                 Action::Nothing => {}
                 Action::Connect => self.dial(now, Dial::Detector(node)),
-                Action::Close(socket) => self.close(now, socket, Ending::Down),
+                Action::Close(socket) => self.close(now, socket, Ending::NodeDown),
                 Action::Ping(socket, number) => {
                     let ping = Ping {
                         number,
-                        replaced: self.incarnations().replaced(),
+                        replaced: self.incarnations().replacements(),
                         wants_digest: self.digests.should_request(node, number),
                         ..Ping::default()
                     };
@@ -113,12 +113,12 @@ impl<S: Copy + Ord> Peering<S> {
         socket: S,
         node: NodeId,
         frame: &Frame<'_>,
-        store: &mut dyn Store,
+        store: &mut dyn Storage,
     ) -> Result<(), Ending> {
         let mut reply = PeerHelloReply::parse(frame)?;
         let PeerHelloReply { incarnation, smp, .. } = reply;
         if let Some((epoch, bytes)) = reply.map.take()
-            && self.local().check_reply(node, &reply).is_ok()
+            && self.local_node().check_reply(node, &reply).is_ok()
             && self.incarnations().known(node).is_some_and(|known| known.incarnation == incarnation)
         {
             self.outputs.push_back(Output::MapReceived(epoch, bytes));
@@ -135,7 +135,7 @@ impl<S: Copy + Ord> Peering<S> {
         tracing::info!(%node, %incarnation, smp, "node up");
         let is_first = self.incarnations().is_first(node);
         let addresses = [reply.resp_address, reply.plain_address];
-        self.announce(
+        self.broadcast_event(
             now,
             PeerEvent::Up(ReachedNode { node, incarnation, is_first, smp }, addresses),
         );
@@ -149,16 +149,16 @@ impl<S: Copy + Ord> Peering<S> {
         socket: S,
         from: NodeId,
         frame: &Frame<'_>,
-        store: &mut dyn Store,
+        store: &mut dyn Storage,
     ) -> Result<(), Ending> {
-        let Ping { number, replaced, wants_digest, .. } = parse(FrameKind::Ping, frame)?;
+        let Ping { number, replaced, wants_digest, .. } = parse_ping(FrameKind::Ping, frame)?;
         if self.clones.record_ping(from, socket) {
             tracing::error!(
                 node = %from,
                 "two processes run as this node, on copies of one data directory, and writes can be lost: stop the copy"
             );
         }
-        let digest = if wants_digest { self.digests.own.clone() } else { Vec::new() };
+        let digest = if wants_digest { self.digests.own_digest.clone() } else { Vec::new() };
         self.send(socket, |bytes| {
             Ping { number, clock, digest, ..Ping::default() }.encode_pong(bytes);
         });
@@ -181,7 +181,7 @@ impl<S: Copy + Ord> Peering<S> {
         node: NodeId,
         frame: &Frame<'_>,
     ) -> Result<(), Ending> {
-        let pong = parse(FrameKind::Pong, frame)?;
+        let pong = parse_ping(FrameKind::Pong, frame)?;
         let detector = self.detectors.get_mut(&node).expect("a detector outlives its socket");
         detector.record_pong(now);
         self.digests.record_reply(now, node, pong.number, pong.digest);
@@ -201,8 +201,8 @@ impl<S: Copy + Ord> Peering<S> {
             || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.dormant)
         {
             tracing::info!(%node, "node down");
-            self.close_all(now, |role| role == Role::DetectorIn(node), || Ending::Down);
-            self.announce(now, PeerEvent::Down(node));
+            self.close_all(now, |role| role == Role::DetectorIn(node), || Ending::NodeDown);
+            self.broadcast_event(now, PeerEvent::Down(node));
         }
     }
 
@@ -212,18 +212,18 @@ impl<S: Copy + Ord> Peering<S> {
         tracing::warn!(%node, %incarnation, generation, "another incarnation of the node is let in");
         if self.is_dormant(node) {
             self.mark_used(now, node);
-            self.announce(now, PeerEvent::Down(node));
+            self.broadcast_event(now, PeerEvent::Down(node));
         }
         if let Some(detector) = self.detectors.get_mut(&node) {
             detector.reset_backoff();
         }
-        self.announce(now, PeerEvent::Replaced(node));
+        self.broadcast_event(now, PeerEvent::Replaced(node));
         let Some(peer) = self.nodes.get(&node).filter(|peer| peer.up) else { return };
         if peer.incarnation == incarnation {
             // The incarnation was mistaken for the node's first one, so announce it again as a replacement.
             let reached = ReachedNode { node, incarnation, is_first: false, smp: peer.smp };
             let addresses = [peer.resp_address.clone(), peer.plain_address.clone()];
-            self.announce(now, PeerEvent::Up(reached, addresses));
+            self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         } else {
             self.close_all(
                 now,
@@ -233,12 +233,12 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    pub(super) fn announce(&mut self, now: Time, news: PeerEvent) {
+    pub(super) fn broadcast_event(&mut self, now: Time, news: PeerEvent) {
         self.outputs.push_back(Output::Broadcast(news.clone()));
         self.handle_event(now, news);
     }
 }
 
-fn parse(kind: FrameKind, frame: &Frame<'_>) -> Result<Ping, Ending> {
-    if frame.kind == kind { Ok(Ping::parse(frame)?) } else { Err(Ending::Unexpected) }
+fn parse_ping(kind: FrameKind, frame: &Frame<'_>) -> Result<Ping, Ending> {
+    if frame.kind == kind { Ok(Ping::parse(frame)?) } else { Err(Ending::UnexpectedFrame) }
 }

@@ -21,7 +21,7 @@ const CACHE_TTL_PER_NODE: Micros = Micros::from_millis(50);
 #[derive(Debug, Default)]
 pub(super) struct StatusDigests {
     /// This node's status digest, which is sent to other nodes on request.
-    pub(super) own: Vec<u8>,
+    pub(super) own_digest: Vec<u8>,
     /// The nodes whose digests are awaited, with the number of the ping that asked, once it is sent.
     pending: VecMap<NodeId, Option<u64>>,
     /// The last answer of each node, and when it came.
@@ -32,7 +32,7 @@ impl<S: Copy + Ord> Peering<S> {
     /// On core 0: sets this node's status digest. An oversized one is dropped, because peers would close the connection.
     pub fn publish_digest(&mut self, digest: Vec<u8>) {
         let fits = digest.len() + HANDSHAKE_BODY_MAX <= PONG_BODY_MAX;
-        self.digests.own = if fits { digest } else { Vec::new() };
+        self.digests.own_digest = if fits { digest } else { Vec::new() };
     }
 
     /// On core 0: starts fetching the missing or stale status digests. Unmonitored nodes are connected to for a while.
@@ -47,12 +47,12 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    /// Whether a requested digest has yet to arrive.
+    /// Whether a status summary requested from another node has yet to arrive.
     pub fn awaits_digests(&self) -> bool {
         !self.digests.pending.is_empty()
     }
 
-    /// The last digest of `node`, also if it is down now. Empty if it answered without one.
+    /// Returns the last status summary of `node`, even if it is down now. Empty if it answered without one.
     pub fn digest_of(&self, node: NodeId) -> Option<Arc<[u8]>> {
         self.digests.received.get(&node).map(|(_, digest)| digest.clone())
     }

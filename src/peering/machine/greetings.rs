@@ -10,7 +10,7 @@ use sunstar_wire::handshake::{
 use super::{Peering, Role, Settings};
 use crate::handshake::LocalNode;
 use crate::output::{Dial, Ending, InboundLink, Output};
-use crate::registry::Store;
+use crate::registry::Storage;
 
 impl<S: Copy + Ord> Peering<S> {
     /// Checks a client's handshake, and returns the core that is to answer and serve it.
@@ -19,7 +19,7 @@ impl<S: Copy + Ord> Peering<S> {
     /// If the client is rejected. The text of [`Ending::Refused`] is for [`client_reply`](Self::client_reply).
     pub fn greet_client(&self, frame: &Frame<'_>) -> Result<CoreId, Ending> {
         let hello = ClientHello::parse(frame)?;
-        self.local().check_client(&hello)?;
+        self.local_node().check_client(&hello)?;
         Ok(match hello.group {
             GroupId(0) => self.settings.core,
             group => ShardMap::home_core(group, self.settings.smp),
@@ -41,13 +41,13 @@ impl<S: Copy + Ord> Peering<S> {
         let purpose = match dial {
             Dial::Link(peer) if let Some(link) = self.links.get_mut(&peer) => {
                 link.dialer.mark_connecting(socket);
-                PeerPurpose::Link
+                PeerPurpose::ReplicaLink
             }
             Dial::Detector(node) if let Some(detector) = self.detectors.get_mut(&node) => {
                 detector.mark_connecting(now, socket);
-                PeerPurpose::Detector
+                PeerPurpose::FailureDetector
             }
-            _ => return self.outputs.push_back(Output::Close(socket, Ending::Removed)),
+            _ => return self.outputs.push_back(Output::Close(socket, Ending::NodeRemoved)),
         };
         self.roles.insert(socket, Role::Calling(dial));
         self.deadlines.begin(now, socket);
@@ -71,7 +71,7 @@ impl<S: Copy + Ord> Peering<S> {
     /// Replaces a connection that this core has made. The node counts as down only if the new one fails, so no election
     /// follows. Other sockets are ignored.
     pub fn redial(&mut self, now: Time, socket: S) {
-        let Some(dial) = self.roles.get(&socket).and_then(|role| role.dial()) else { return };
+        let Some(dial) = self.roles.get(&socket).and_then(|role| role.purpose()) else { return };
         self.roles.remove(&socket);
         self.outputs.push_back(Output::Close(socket, Ending::Superseded));
         match dial {
@@ -98,11 +98,11 @@ impl<S: Copy + Ord> Peering<S> {
         now: Time,
         socket: S,
         frame: &Frame<'_>,
-        store: &mut dyn Store,
+        store: &mut dyn Storage,
     ) -> Result<Option<InboundLink>, Ending> {
         let hello = PeerHello::parse(frame)?;
         self.check_caller(&hello);
-        let refusal = self.admit(now, &hello, store).err();
+        let refusal = self.admit_peer(now, &hello, store).err();
         let is_inquiry = hello.cluster == ClusterId(0);
         let gets_map =
             if is_inquiry { self.map.node(hello.node).is_some() } else { self.was_removed(&hello) };
@@ -116,7 +116,7 @@ impl<S: Copy + Ord> Peering<S> {
             refusal,
             map: gets_map.then(|| (self.map.epoch, (self.settings.encode_map)(&self.map))),
             has_met: is_inquiry && self.incarnations().known(hello.node).is_some(),
-            came_later: is_inquiry && self.settings.founding.is_none(),
+            came_later: is_inquiry && self.settings.founding_config.is_none(),
             resp_address: self.settings.resp_address.clone(),
             plain_address: self.settings.plain_address.clone(),
         };
@@ -124,7 +124,7 @@ impl<S: Copy + Ord> Peering<S> {
         if let Some(refusal) = reply.refusal {
             return Err(if is_inquiry { Ending::Answered } else { Ending::Refused(refusal) });
         }
-        if hello.purpose == PeerPurpose::Detector {
+        if hello.purpose == PeerPurpose::FailureDetector {
             self.roles.insert(socket, Role::DetectorIn(hello.node));
             return Ok(None);
         }
@@ -141,17 +141,22 @@ impl<S: Copy + Ord> Peering<S> {
     ) -> Result<(), Ending> {
         match &reply.refusal {
             Some(refusal) => Err(Ending::RefusedByPeer(refusal.clone())),
-            None => Ok(self.local().check_reply(called, reply)?),
+            None => Ok(self.local_node().check_reply(called, reply)?),
         }
     }
 
-    pub(super) fn local(&self) -> LocalNode<'_> {
+    pub(super) fn local_node(&self) -> LocalNode<'_> {
         let Settings { cluster, node, smp, .. } = self.settings;
         LocalNode { cluster, node, smp, shard_map: &self.map }
     }
 
-    fn admit(&mut self, now: Time, hello: &PeerHello, store: &mut dyn Store) -> Result<(), String> {
-        self.local().check_peer(hello).map_err(|refusal| refusal.to_string())?;
+    fn admit_peer(
+        &mut self,
+        now: Time,
+        hello: &PeerHello,
+        store: &mut dyn Storage,
+    ) -> Result<(), String> {
+        self.local_node().check_peer(hello).map_err(|refusal| refusal.to_string())?;
         // Resume monitoring the node, because it may have restarted, possibly with another disk.
         self.mark_used(now, hello.node);
         self.registry

@@ -24,7 +24,7 @@ pub(super) struct Link<S> {
     pub(super) dialer: Dialer<S>,
     /// Frames that wait for the handshake.
     queue: Vec<u8>,
-    /// Whether anything was sent since the last sweep.
+    /// Whether anything was sent since the last check for unused links.
     is_used: bool,
 }
 
@@ -39,7 +39,7 @@ impl<S: Copy + Ord> Peering<S> {
             is_used: true,
         });
         link.is_used = true;
-        if let Some(socket) = link.dialer.ready() {
+        if let Some(socket) = link.dialer.ready_socket() {
             return Some((socket, bytes));
         }
         let begins = link.dialer.try_start(now);
@@ -110,13 +110,13 @@ impl<S: Copy + Ord> Peering<S> {
             self.links.take_if(|peer, link| !std::mem::take(&mut link.is_used) && peer.core != own);
         let unused: VecSet<PeerCore> = unused.into_iter().map(|(peer, _)| peer).collect();
         let is_unused =
-            |role: Role| matches!(role.dial(), Some(Dial::Link(peer)) if unused.contains(&peer));
+            |role: Role| matches!(role.purpose(), Some(Dial::Link(peer)) if unused.contains(&peer));
         self.close_all(now, is_unused, || Ending::Idle);
     }
 
     /// Closes the links to a node that is down. They are tried without a pause when it is back.
     pub(super) fn drop_links(&mut self, now: Time, node: NodeId) {
-        self.close_all(now, |role| role.is_link_to(node), || Ending::Down);
+        self.close_all(now, |role| role.is_link_to(node), || Ending::NodeDown);
         for (_, link) in self.links.iter_mut().filter(|(peer, _)| peer.node == node) {
             link.dialer.reset_backoff();
         }

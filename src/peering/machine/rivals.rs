@@ -9,7 +9,7 @@ use sunstar_base::{ClusterId, NodeId};
 use sunstar_wire::handshake::PeerHello;
 
 use super::Peering;
-use crate::bootstrap::{Founding, InitialState};
+use crate::bootstrap::{FoundingConfig, InitialState};
 use crate::output::{Output, RivalCluster};
 use crate::planted::{PlantedBug, is_planted};
 
@@ -25,7 +25,7 @@ impl<S: Copy + Ord> Peering<S> {
         // Equal cluster IDs are no proof: they may be derived from settings, or this disk may be an early backup. A
         // node that has never had peers has lost data if a peer's map is at least as new as its own.
         let knows_more = hello.cluster == self.settings.cluster
-            && self.settings.founding.is_some()
+            && self.settings.founding_config.is_some()
             && self.incarnations().is_empty()
             && self.map.nodes.len() == 1
             && hello.node != self.settings.node
@@ -55,7 +55,9 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     fn is_rival(&self, node: NodeId, cluster: ClusterId) -> bool {
-        let Some(Founding { founders, state, .. }) = self.settings.founding else { return false };
+        let Some(FoundingConfig { founders, state, .. }) = self.settings.founding_config else {
+            return false;
+        };
         // Single nodes with default settings all have the same founders, so a match proves little. A cluster to which
         // the operator has added a node counts as the intended one.
         let has_grown = self.map.meta.founders.len() == 1 && !self.incarnations().is_empty();

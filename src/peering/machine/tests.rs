@@ -12,7 +12,7 @@ use crate::{Founders, InitialState};
 const START: Time = Time(7);
 const N2: PeerCore = PeerCore { node: NodeId(2), core: CoreId(0) };
 
-struct Pair {
+struct NodePair {
     nodes: [Peering<u32>; 2],
     now: Time,
     /// The last socket ID assigned. Both ends of a connection use the same ID.
@@ -24,7 +24,7 @@ struct Pair {
     events: Vec<String>,
 }
 
-fn map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
+fn test_map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
     let info = |&id: &u64| NodeInfo {
         id: NodeId(id),
         client_address: format!("n{id}:1"),
@@ -35,10 +35,10 @@ fn map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
     Rc::new(map)
 }
 
-fn node(id: u64, incarnation: u64) -> Peering<u32> {
+fn new_node(id: u64, incarnation: u64) -> Peering<u32> {
     let settings = Settings {
         cluster: ClusterId(7),
-        founding: None,
+        founding_config: None,
         node: NodeId(id),
         incarnation: Incarnation(incarnation),
         core: CoreId(0),
@@ -48,12 +48,12 @@ fn node(id: u64, incarnation: u64) -> Peering<u32> {
         plain_address: None,
         encode_map: |_| vec![1],
     };
-    Peering::new(START, settings, map(&[1, 2], 1), Incarnations::default())
+    Peering::new(START, settings, test_map(&[1, 2], 1), Incarnations::default())
 }
 
-impl Pair {
+impl NodePair {
     fn connected() -> Self {
-        let nodes = [node(1, 1), node(2, 1)];
+        let nodes = [new_node(1, 1), new_node(2, 1)];
         let mut pair = Self {
             nodes,
             now: START,
@@ -71,7 +71,7 @@ impl Pair {
             self.now = self.now + Micros::from_millis(10);
             self.nodes.iter_mut().for_each(|node| node.tick(self.now));
             while let Some((from, output)) = (0..2).find_map(|i| Some((i, self.nodes[i].poll()?))) {
-                self.perform(from, output);
+                self.handle_output(from, output);
             }
         }
         self.events.sort();
@@ -79,7 +79,7 @@ impl Pair {
         std::mem::take(&mut self.events)
     }
 
-    fn perform(&mut self, from: usize, output: Output<u32>) {
+    fn handle_output(&mut self, from: usize, output: Output<u32>) {
         let (now, other) = (self.now, &mut self.nodes[1 - from]);
         match output {
             Output::Dial(dial, _) => {
@@ -115,7 +115,7 @@ impl Pair {
 
 #[test]
 fn a_bounded_queue_waits_for_a_new_link() {
-    let mut pair = Pair::connected();
+    let mut pair = NodePair::connected();
     for _ in 0..3 {
         assert!(pair.nodes[0].route(pair.now, N2, vec![0; QUEUED_BYTES_MAX / 2]).is_none());
     }
@@ -126,7 +126,7 @@ fn a_bounded_queue_waits_for_a_new_link() {
 
 #[test]
 fn an_unused_cross_core_link_is_closed_and_reopened() {
-    let (mut pair, other) = (Pair::connected(), PeerCore { core: CoreId(1), ..N2 });
+    let (mut pair, other) = (NodePair::connected(), PeerCore { core: CoreId(1), ..N2 });
     pair.nodes[1].settings.smp = 2;
     for round in 0..8 {
         assert_eq!(pair.nodes[0].route(pair.now, other, vec![0]).is_some(), round > 0);
@@ -143,7 +143,7 @@ fn an_unused_cross_core_link_is_closed_and_reopened() {
 
 #[test]
 fn a_silent_node_is_down_until_it_answers_and_leaves_no_sockets_behind() {
-    let mut pair = Pair::connected();
+    let mut pair = NodePair::connected();
     pair.is_cut = true;
     assert_eq!(pair.run(4_000), ["n1 down", "n2 down"]);
     assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_none());
@@ -154,7 +154,7 @@ fn a_silent_node_is_down_until_it_answers_and_leaves_no_sockets_behind() {
 
 #[test]
 fn a_redialled_node_is_down_only_if_the_new_connection_fails() {
-    let mut pair = Pair::connected();
+    let mut pair = NodePair::connected();
     for is_cut in [false, true] {
         pair.is_cut = is_cut;
         let old = pair.sockets;
@@ -166,8 +166,8 @@ fn a_redialled_node_is_down_only_if_the_new_connection_fails() {
 
 #[test]
 fn a_wiped_node_is_refused_until_it_is_replaced() {
-    let mut pair = Pair::connected();
-    pair.nodes[1] = node(2, 2);
+    let mut pair = NodePair::connected();
+    pair.nodes[1] = new_node(2, 2);
     assert_eq!(pair.run(5_000), ["n2 down"]);
     pair.nodes[0]
         .replace_incarnation((pair.now, WallTime(0)), N2.node, Incarnation(2), &mut Disk::default())
@@ -177,14 +177,14 @@ fn a_wiped_node_is_refused_until_it_is_replaced() {
 
 #[test]
 fn a_removed_node_learns_the_map_from_its_refusal() {
-    let mut pair = Pair::connected();
-    pair.nodes[0].adopt_map(pair.now, map(&[1], 2));
+    let mut pair = NodePair::connected();
+    pair.nodes[0].adopt_map(pair.now, test_map(&[1], 2));
     assert_eq!(pair.run(1_000), ["epoch 2", "n1 down", "n2 down"]);
 }
 
 /// Returns a pair in which n1 has stopped monitoring n2, while n2 still monitors n1.
-fn with_dormant_n2() -> Pair {
-    let mut pair = Pair::connected();
+fn with_dormant_n2() -> NodePair {
+    let mut pair = NodePair::connected();
     pair.nodes[0].set_unwatched_nodes(pair.now, &[N2.node].into());
     assert_eq!(pair.run(10_000), [""; 0]);
     assert!(pair.nodes[0].is_dormant(N2.node) && pair.nodes[0].nodes()[&N2.node].up);
@@ -200,13 +200,13 @@ fn unwatched_nodes_are_connected_only_while_they_talk() {
     assert_eq!(pair.run(100), ["link to n2", "n1 down", "n1 up", "n2 down", "n2 up"]);
     assert_eq!(pair.link_bytes, 5);
     assert_eq!(pair.run(4_000), [""; 0]);
-    pair.nodes[0].adopt_map(pair.now, map(&[1, 2], 2));
+    pair.nodes[0].adopt_map(pair.now, test_map(&[1, 2], 2));
     assert!(pair.nodes.iter().all(|it| it.roles.is_empty() && it.detectors.is_empty()));
 }
 
 #[test]
 fn a_node_may_become_dormant_while_it_is_redialled() {
-    let mut pair = Pair::connected();
+    let mut pair = NodePair::connected();
     let (now, dial) = (pair.now, Dial::Detector(N2.node));
     let is_detector = |(_, role): &(&u32, &Role)| **role == Role::Answered(dial);
     let (&old, _) = pair.nodes[0].roles.iter().find(is_detector).unwrap();
@@ -215,7 +215,7 @@ fn a_node_may_become_dormant_while_it_is_redialled() {
     // The connection attempt starts, and the node is released before the handshake reply arrives.
     for _ in 0..2 {
         let output = pair.nodes[0].poll().unwrap();
-        pair.perform(0, output);
+        pair.handle_output(0, output);
     }
     assert_eq!(pair.run(1_000), [""; 0]);
     assert!(pair.nodes[0].is_dormant(N2.node));
@@ -251,16 +251,16 @@ fn a_node_removed_from_the_unwatched_set_stays_monitored() {
 #[test]
 fn a_dormant_node_that_restarts_is_met_again() {
     let mut pair = with_dormant_n2();
-    pair.nodes[1] = node(2, 1);
+    pair.nodes[1] = new_node(2, 1);
     pair.nodes[1].settings.resp_address = Some("new:1".to_owned());
     pair.run(10_000);
     assert_eq!(pair.nodes[0].nodes()[&N2.node].resp_address.as_deref(), Some("new:1"));
-    pair.nodes[1] = node(2, 2);
+    pair.nodes[1] = new_node(2, 2);
     assert_eq!(pair.run(1_000), ["n2 down"], "it was wiped");
 }
 
 /// Asks n1 for digests, and returns n2's half a second later.
-fn fetch_digest(pair: &mut Pair) -> Vec<u8> {
+fn fetch_digest(pair: &mut NodePair) -> Vec<u8> {
     pair.nodes[0].request_digests(pair.now);
     pair.run(500);
     assert!(!pair.nodes[0].awaits_digests());
@@ -269,7 +269,7 @@ fn fetch_digest(pair: &mut Pair) -> Vec<u8> {
 
 #[test]
 fn digests_travel_only_on_request_and_at_a_bounded_rate() {
-    let mut pair = Pair::connected();
+    let mut pair = NodePair::connected();
     pair.nodes[1].publish_digest(vec![1]);
     pair.run(2_000);
     assert_eq!(pair.nodes[0].digest_of(N2.node), None);
@@ -292,7 +292,7 @@ fn a_dormant_node_gives_its_digest_and_becomes_dormant_again() {
 
 #[test]
 fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
-    let mut pair = Pair::connected();
+    let mut pair = NodePair::connected();
     pair.nodes[1].publish_digest(vec![1; PONG_BODY_MAX]);
     assert!(fetch_digest(&mut pair).is_empty());
     pair.run(1_000);
@@ -306,18 +306,18 @@ fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
 /// The clock's origin is arbitrary, so downtime must count from startup: it decides when a node is replaced.
 #[test]
 fn a_node_that_was_not_reached_yet_is_down_since_the_start() {
-    assert_eq!(node(1, 1).nodes()[&N2.node].lost_at, START);
+    assert_eq!(new_node(1, 1).nodes()[&N2.node].lost_at, START);
 }
 
 #[test]
 fn a_founder_stops_for_a_rival_unless_declared_or_grown() {
     let founders = Founders::new("sunstar", &[]);
     let yields = |state, first_nodes: &[u64], has_met: bool| {
-        let [met, _] = Pair::connected().nodes;
-        let mut founder = if has_met { met } else { node(1, 1) };
-        founder.map = map(first_nodes, 1);
+        let [met, _] = NodePair::connected().nodes;
+        let mut founder = if has_met { met } else { new_node(1, 1) };
+        founder.map = test_map(first_nodes, 1);
         founder.settings.cluster = founders.random_id(1, 9);
-        founder.settings.founding = Some(Founding { founders, groups: None, state });
+        founder.settings.founding_config = Some(FoundingConfig { founders, groups: None, state });
         founder.check_cluster_of(NodeId(4), founders.random_id(1, 8));
         matches!(founder.poll(), Some(Output::RivalCluster(_)))
     };

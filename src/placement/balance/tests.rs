@@ -2,7 +2,6 @@ use sunstar_base::GroupId;
 
 use super::*;
 
-/// Returns every assignment of `items` items to `holders`.
 fn all_assignments(items: usize, holders: &[u8]) -> Vec<Vec<u8>> {
     let mut ways = vec![Vec::new()];
     for _ in 0..items {
@@ -43,7 +42,7 @@ fn even_out_moves_the_fewest_items() {
     }
 }
 
-fn group(id: u32, members: &[u64], leader: u64) -> GroupInfo {
+fn group_info(id: u32, members: &[u64], leader: u64) -> GroupInfo {
     let members = members.iter().copied().map(NodeId).collect();
     let founders = Vec::new();
     GroupInfo { founders, ..GroupInfo::new(GroupId(id), members, NodeId(leader), 1) }
@@ -57,16 +56,16 @@ fn random_groups(random: &mut fastrand::Rng, nodes: u64) -> Vec<GroupInfo> {
         let mut members = all[..all.len().min(3)].to_vec();
         let leader = *random.choice(&members).expect("members");
         members.sort_unstable();
-        group(id, &members, leader)
+        group_info(id, &members, leader)
     };
     (1..=count).map(one).collect()
 }
 
 #[test]
 fn a_group_grows_with_the_cluster() {
-    let mut groups = [group(1, &[1], 1), group(2, &[1], 1)];
+    let mut groups = [group_info(1, &[1], 1), group_info(2, &[1], 1)];
     spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default(), &BTreeMap::new());
-    assert_eq!(groups, [group(1, &[1, 2], 1), group(2, &[1, 2], 1)]);
+    assert_eq!(groups, [group_info(1, &[1, 2], 1), group_info(2, &[1, 2], 1)]);
     spread_replicas(&mut groups, &[1, 2, 3, 4].map(NodeId), &Policy::default(), &BTreeMap::new());
     assert!(groups.iter().all(|group| group.members.len() == 3), "{groups:?}");
 }
@@ -79,7 +78,7 @@ fn leader_count(groups: &[GroupInfo], node: u64) -> usize {
     groups.iter().filter(|group| group.preferred_leader == NodeId(node)).count()
 }
 
-fn spread(counts: impl Iterator<Item = usize>) -> usize {
+fn max_minus_min(counts: impl Iterator<Item = usize>) -> usize {
     let counts: Vec<usize> = counts.collect();
     counts.iter().max().expect("some") - counts.iter().min().expect("some")
 }
@@ -94,7 +93,7 @@ fn replicas_are_even_and_no_more_move_than_must() {
         let nodes: Vec<NodeId> = (1..=6).filter(|&node| node != gone).map(NodeId).collect();
         let mut after = before.clone();
         spread_replicas(&mut after, &nodes, &Policy::default(), &BTreeMap::new());
-        assert!(spread(nodes.iter().map(|node| replica_count(&after, node.0))) <= 1);
+        assert!(max_minus_min(nodes.iter().map(|node| replica_count(&after, node.0))) <= 1);
         let mut moved = 0;
         for (before, after) in before.iter().zip(&after) {
             assert_eq!(before.members.len(), after.members.len());
@@ -123,10 +122,10 @@ fn fewest_moves(counts: &[usize], total: usize) -> usize {
 
 #[test]
 fn a_group_has_no_more_replicas_than_there_are_nodes() {
-    let mut groups = [group(1, &[1, 2, 3], 3), group(2, &[1, 2, 3], 1)];
+    let mut groups = [group_info(1, &[1, 2, 3], 3), group_info(2, &[1, 2, 3], 1)];
     spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default(), &BTreeMap::new());
     spread_leaders(&mut groups, &Policy::default());
-    assert_eq!(groups, [group(1, &[1, 2], 2), group(2, &[1, 2], 1)]);
+    assert_eq!(groups, [group_info(1, &[1, 2], 2), group_info(2, &[1, 2], 1)]);
 }
 
 #[test]
@@ -145,24 +144,23 @@ fn leaders_are_even_wherever_members_allow_it() {
             group.members = (1..=6).map(NodeId).collect();
         }
         spread_leaders(&mut groups, &Policy::default());
-        assert!(spread((1..=6).map(|node| leader_count(&groups, node))) <= 1, "{groups:?}");
+        assert!(max_minus_min((1..=6).map(|node| leader_count(&groups, node))) <= 1, "{groups:?}");
     }
 }
 
 #[test]
 fn leaders_are_balanced_through_intermediate_nodes() {
     let mut groups = [
-        group(1, &[1, 2], 1),
-        group(2, &[1, 2], 1),
-        group(3, &[2, 3], 2),
-        group(4, &[2, 3], 2),
-        group(5, &[1, 2], 1),
+        group_info(1, &[1, 2], 1),
+        group_info(2, &[1, 2], 1),
+        group_info(3, &[2, 3], 2),
+        group_info(4, &[2, 3], 2),
+        group_info(5, &[1, 2], 1),
     ];
     spread_leaders(&mut groups, &Policy::default());
     assert_eq!([1, 2, 3].map(|node| leader_count(&groups, node)), [2, 2, 1], "{groups:?}");
 }
 
-/// Returns all subsets of `nodes` that have `count` elements.
 fn subsets(nodes: &[u64], count: usize) -> Vec<Vec<u64>> {
     let Some((&first, rest)) = nodes.split_first() else {
         return if count == 0 { vec![vec![]] } else { vec![] };
@@ -175,7 +173,6 @@ fn subsets(nodes: &[u64], count: usize) -> Vec<Vec<u64>> {
     all
 }
 
-/// Returns every combination of one element from each list in `options`.
 fn cartesian_product<T: Clone>(options: &[Vec<T>]) -> Vec<Vec<T>> {
     let mut all = vec![Vec::new()];
     for option in options {
@@ -192,7 +189,7 @@ fn cartesian_product<T: Clone>(options: &[Vec<T>]) -> Vec<Vec<T>> {
 fn fewest_replicas_to_move(before: &[GroupInfo], nodes: &[u64], replicas: usize) -> usize {
     let sets = subsets(nodes, replicas);
     let holds = |way: &[Vec<u64>], node| way.iter().filter(|set| set.contains(node)).count();
-    let is_even = |way: &[Vec<u64>]| spread(nodes.iter().map(|node| holds(way, node))) <= 1;
+    let is_even = |way: &[Vec<u64>]| max_minus_min(nodes.iter().map(|node| holds(way, node))) <= 1;
     let ways = cartesian_product(&vec![sets; before.len()]).into_iter().filter(|way| is_even(way));
     let moved = |way: Vec<Vec<u64>>| {
         let added = way.iter().zip(before).map(|(set, group)| {
@@ -210,7 +207,7 @@ fn spread_replicas_moves_the_fewest_replicas() {
         let sets = subsets(&[1, 2, 3, 4], 2);
         let one = |id| {
             let members = random.choice(&sets).expect("some").clone();
-            group(id, &members, members[0])
+            group_info(id, &members, members[0])
         };
         let before: Vec<GroupInfo> = (1..=4).map(one).collect();
         for nodes in [&[1, 2, 3, 4][..], &[1, 2, 3, 4, 5], &[2, 3, 4], &[1, 3, 4, 5], &[2, 3]] {
@@ -222,7 +219,7 @@ fn spread_replicas_moves_the_fewest_replicas() {
                 &BTreeMap::new(),
             );
             assert!(
-                spread(nodes.iter().map(|&node| replica_count(&after, node))) <= 1,
+                max_minus_min(nodes.iter().map(|&node| replica_count(&after, node))) <= 1,
                 "{after:?}"
             );
             let added = after.iter().zip(&before).map(|(after, before)| {

@@ -8,14 +8,13 @@ use super::location::{check_root, has_ignored_suffix};
 /// The maximum number of backups in the catalogue.
 pub const BACKUPS_MAX: usize = 1_000;
 
-/// The maximum number of backups that a schedule retains by count or age, or lists if it never deletes any.
+/// The maximum number of backups that a schedule retains. A schedule that never deletes lists at most this many.
 pub(super) const KEPT_BACKUPS_MAX: u32 = 500;
 
-/// The maximum length of a backup's location, in bytes.
-const LOCATION_MAX: usize = 1_024;
+const LOCATION_BYTES_MAX: usize = 1_024;
 
 /// The maximum length of a schedule's location, in bytes. It leaves space to append a backup's name.
-const ROOT_BYTES_MAX: usize = LOCATION_MAX - 64;
+const SCHEDULE_LOCATION_BYTES_MAX: usize = LOCATION_BYTES_MAX - 64;
 
 /// A continuous backup counts as stalled after this long without a progress report. It reports much more often.
 const STALL_TIMEOUT_MS: u64 = 30_000;
@@ -103,7 +102,7 @@ impl Catalogue {
         now_ms: u64,
         version: ClusterVersion,
     ) -> bool {
-        if version.rules().guards_backups() && !self.accepts(change) {
+        if version.rules().guards_backups() && !self.accepts_change(change) {
             return false;
         }
         let before = self.clone();
@@ -176,13 +175,13 @@ impl Catalogue {
             let waited_s = now_ms.saturating_sub(self.last_success_ms()) / 1_000;
             let every_s = u64::from(schedule.every_s);
             (waited_s > every_s + (every_s / 2).max(60)).then(|| {
-                format!("no backup to {} has ended for {}", schedule.to, duration(waited_s))
+                format!("no backup to {} has ended for {}", schedule.to, format_duration(waited_s))
             })
         });
         let is_silent = |it: &&BackupEntry| it.noted_ms + STALL_TIMEOUT_MS < now_ms;
         let follower = self.backups.iter().filter(|it| it.follows).max_by_key(|it| it.noted_ms);
         let silent = follower.filter(is_silent).map(|it| {
-            let silence = duration((now_ms - it.noted_ms) / 1_000);
+            let silence = format_duration((now_ms - it.noted_ms) / 1_000);
             format!("the backup that follows in {} has added no cut for {silence}", it.location)
         });
         let is_credible =
@@ -204,14 +203,16 @@ impl CatalogueChange {
     pub fn check(&self) -> Result<(), String> {
         let location = match self {
             Self::Schedule(None) => return Ok(()),
-            Self::Schedule(Some(schedule)) => schedule.check().map(|()| &schedule.to)?,
+            Self::Schedule(Some(schedule)) => schedule.validate().map(|()| &schedule.to)?,
             Self::Note(entry) => &entry.location,
             Self::Forget(location) => location,
         };
-        if (1..=LOCATION_MAX).contains(&location.len()) && !location.contains(char::is_control) {
+        if (1..=LOCATION_BYTES_MAX).contains(&location.len())
+            && !location.contains(char::is_control)
+        {
             return Ok(());
         }
-        Err(format!("a location has 1 to {LOCATION_MAX} bytes, and no control characters"))
+        Err(format!("a location has 1 to {LOCATION_BYTES_MAX} bytes, and no control characters"))
     }
 }
 
@@ -228,11 +229,11 @@ impl Schedule {
         self.to.trim_end_matches('/')
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), String> {
         check_root(&self.to)?;
-        if self.to.len() > ROOT_BYTES_MAX || self.to.ends_with(char::is_whitespace) {
+        if self.to.len() > SCHEDULE_LOCATION_BYTES_MAX || self.to.ends_with(char::is_whitespace) {
             return Err(format!(
-                "a schedule's location has at most {ROOT_BYTES_MAX} bytes, and ends in no space"
+                "a schedule's location has at most {SCHEDULE_LOCATION_BYTES_MAX} bytes, and ends in no space"
             ));
         }
         match self.keep_s.checked_div(self.every_s) {
@@ -250,7 +251,7 @@ impl Schedule {
 }
 
 /// Formats a duration for humans, such as `90 s` or `5 min`.
-pub fn duration(seconds: u64) -> String {
+pub fn format_duration(seconds: u64) -> String {
     let units = [(86_400, "d"), (3_600, "h"), (60, "min")];
     let (length, unit) = units.into_iter().find(|it| seconds >= 2 * it.0).unwrap_or((1, "s"));
     format!("{} {unit}", seconds / length)

@@ -18,7 +18,7 @@ pub struct BackupName {
 
 impl BackupName {
     /// Names the backup that follows the `earlier` ones. `date` is in RFC 3339 and UTC, with at least milliseconds.
-    pub fn after(earlier: &[Self], date: &str, random: u32) -> Self {
+    pub fn next_after(earlier: &[Self], date: &str, random: u32) -> Self {
         let highest = earlier.iter().filter_map(Self::sequence_number).max().unwrap_or(0);
         Self { time: Self::format_time(date), serial: Some((highest.saturating_add(1), random)) }
     }
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn only_valid_backup_names_are_parsed() {
-        let name = BackupName::after(&[], "2026-03-02T14:30:00.118123Z", 0xab);
+        let name = BackupName::next_after(&[], "2026-03-02T14:30:00.118123Z", 0xab);
         assert_eq!(name.path_in("s3://b/x//"), "s3://b/x/2026-03-02T14-30-00.118Z-1-000000ab");
         assert_eq!(name.date(), "2026-03-02T14:30:00.118Z");
         assert_eq!(BackupName::parse(&name.path_in("/")), Some(name));
@@ -130,7 +130,7 @@ mod tests {
         let old = |year| BackupName::parse(&format!("{year}-01-01T00-00-00.000Z")).unwrap();
         let mut names = vec![old(2020)];
         for year in [2021, 2099, 2022] {
-            names.push(BackupName::after(&names, &format!("{year}-01-01T00:00:00.000Z"), 0));
+            names.push(BackupName::next_after(&names, &format!("{year}-01-01T00:00:00.000Z"), 0));
         }
         names.push(old(2023));
         let years: Vec<_> =

@@ -10,7 +10,7 @@ mod tests;
 
 pub use self::choice::{BackupCandidates, Criteria, StoredBackup};
 pub use self::list::{
-    BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, duration,
+    BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, format_duration,
 };
 pub use self::location::{BackupName, has_ignored_suffix};
 pub use self::retention::Stage;

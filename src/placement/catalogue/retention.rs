@@ -89,7 +89,7 @@ impl Catalogue {
     }
 
     /// Whether `change` is a valid transition. An invalid one is a duplicate, or is based on an outdated catalogue.
-    pub fn accepts(&self, change: &CatalogueChange) -> bool {
+    pub fn accepts_change(&self, change: &CatalogueChange) -> bool {
         let CatalogueChange::Note(note) = change else { return true };
         let Some(known) = self.find(&note.location) else {
             let is_ours = self.schedule.as_ref().is_some_and(|it| it.owns_location(&note.location));

@@ -62,7 +62,7 @@ impl From<String> for Failure {
 /// Takes and prunes scheduled backups on one node.
 pub struct BackupRunner<'a> {
     node: NodeId,
-    access: &'a mut dyn BackupAccess,
+    backup_io: &'a mut dyn BackupAccess,
 }
 
 /// The catalogue, and the sizes that this node found for its backups in the store.
@@ -76,8 +76,8 @@ struct Scan {
 
 impl<'a> BackupRunner<'a> {
     /// Creates the backup runner of `node`.
-    pub fn new(node: NodeId, access: &'a mut dyn BackupAccess) -> Self {
-        Self { node, access }
+    pub fn new(node: NodeId, backup_io: &'a mut dyn BackupAccess) -> Self {
+        Self { node, backup_io }
     }
 
     /// Takes a backup if `chores` asks for one, and deletes expired backups.
@@ -105,7 +105,7 @@ impl<'a> BackupRunner<'a> {
     /// Looks up every scheduled backup in the store, and corrects the catalogue where they disagree.
     fn scan_store(&mut self) -> Result<Scan, String> {
         let mut survey = Scan {
-            catalogue: self.access.catalogue()?,
+            catalogue: self.backup_io.catalogue()?,
             sizes: BTreeMap::new(),
             errors: Vec::new(),
         };
@@ -120,30 +120,30 @@ impl<'a> BackupRunner<'a> {
         }
         for entry in survey.catalogue.backups.iter().filter(|it| it.node.is_some()) {
             if has_ignored_suffix(&entry.location) {
-                self.unlist(entry, "shares its location with others, and is listed no longer")?;
+                self.remove(entry, "shares its location with others, and is listed no longer")?;
             }
         }
         for entry in survey.catalogue.complete_backups().filter(|it| survey.has_size(it)) {
             match survey.size(entry) {
                 0 if self.is_deleted(&survey, entry)? => {
-                    self.unlist(entry, "is gone from the store")?;
+                    self.remove(entry, "is gone from the store")?;
                 }
                 0 => {}
                 size if size < entry.bytes && survey.keeps_all_backups() => {
-                    self.unlist(entry, "has lost parts, and is listed no longer")?;
+                    self.remove(entry, "has lost parts, and is listed no longer")?;
                 }
                 size if size < entry.bytes => {
-                    self.access.log(&entry.location, "has lost parts");
-                    self.discard(entry, size)?;
+                    self.backup_io.log(&entry.location, "has lost parts");
+                    self.mark_discarded(entry, size)?;
                 }
                 size if size > entry.bytes => {
-                    self.unlist(entry, "was continued by hand, and is left alone")?;
+                    self.remove(entry, "was continued by hand, and is left alone")?;
                 }
                 _ => {}
             }
         }
         // Ignore backups that other nodes deleted or added during the scan, so that they do not count as missing.
-        let looked_for = std::mem::replace(&mut survey.catalogue, self.access.catalogue()?);
+        let looked_for = std::mem::replace(&mut survey.catalogue, self.backup_io.catalogue()?);
         let was_so = |it: &BackupEntry| looked_for.find(&it.location).map(BackupEntry::stage);
         survey
             .catalogue
@@ -155,13 +155,13 @@ impl<'a> BackupRunner<'a> {
     /// Returns a backup's stored size. One short listing does not prove that files are lost: verification must fail
     /// too, and a second listing must agree.
     fn stored_size(&mut self, entry: &BackupEntry) -> Result<u64, String> {
-        let size = self.access.size(&entry.location)?;
+        let size = self.backup_io.size(&entry.location)?;
         if entry.stage() != Stage::Complete || !(1..entry.bytes).contains(&size) {
             return Ok(size);
         }
-        match self.access.verify(&entry.location)? {
+        match self.backup_io.verify(&entry.location)? {
             None => Ok(entry.bytes),
-            Some(_) => self.access.size(&entry.location),
+            Some(_) => self.backup_io.size(&entry.location),
         }
     }
 
@@ -173,7 +173,8 @@ impl<'a> BackupRunner<'a> {
                 || entry.node == Some(self.node) && it.begun_ms < entry.begun_ms
         };
         let Some(neighbour) = survey.intact_backups().find(is_beside) else { return Ok(false) };
-        Ok(self.access.size(&entry.location)? == 0 && self.access.size(&neighbour.location)? > 0)
+        Ok(self.backup_io.size(&entry.location)? == 0
+            && self.backup_io.size(&neighbour.location)? > 0)
     }
 
     /// Fails if `root` looks like an unmounted network share. Backups in the empty mount point would fill the node's
@@ -200,7 +201,7 @@ impl<'a> BackupRunner<'a> {
     /// Takes a backup and returns its location. It is listed before any file is written, so a crash orphans no files.
     fn back_up(&mut self, survey: &Scan, root: &str) -> Result<String, String> {
         self.check_not_restoring()?;
-        let (location, node) = (self.access.name(root)?, Some(self.node));
+        let (location, node) = (self.backup_io.name(root)?, Some(self.node));
         let entry = BackupEntry { location: location.clone(), node, ..BackupEntry::default() };
         if !self.record(entry.clone())? {
             return Err("the schedule has changed while a backup began".to_owned());
@@ -209,7 +210,7 @@ impl<'a> BackupRunner<'a> {
         let cause = match self.create(&location, earlier) {
             Ok((cut_ms, bytes)) => {
                 if self.record(BackupEntry { cut_ms: Some(cut_ms), bytes, ..entry.clone() })? {
-                    self.access.log(&location, "is complete");
+                    self.backup_io.log(&location, "is complete");
                     return Ok(location);
                 }
                 format!("{location} was given up before it was complete")
@@ -223,7 +224,7 @@ impl<'a> BackupRunner<'a> {
 
     /// Takes a backup and verifies it. Fails if the `earlier` backup has vanished, which means the store was swapped.
     fn create(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String> {
-        let taken = self.access.take(location)?;
+        let taken = self.backup_io.take(location)?;
         self.verify_backup(location)?;
         self.check_exists(earlier).map(|()| taken)
     }
@@ -248,13 +249,13 @@ impl<'a> BackupRunner<'a> {
         for entry in expired.into_iter().rev() {
             self.check_not_restoring()?;
             self.check_exists(Some(&successor.location))?;
-            if self.discard(entry, entry.bytes.max(survey.size(entry)))? {
+            if self.mark_discarded(entry, entry.bytes.max(survey.size(entry)))? {
                 self.delete(entry, Some(&successor.location))?;
             }
         }
         if survey.keeps_all_backups() {
             for entry in survey.catalogue.complete_backups().skip(KEPT_BACKUPS_MAX as usize) {
-                self.unlist(entry, "is kept, but listed no longer")?;
+                self.remove(entry, "is kept, but listed no longer")?;
             }
         }
         Ok(())
@@ -269,51 +270,51 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Marks a backup as discarded and assigns it to this node, which can access its files. Returns whether that worked.
-    fn discard(&mut self, entry: &BackupEntry, bytes: u64) -> Result<bool, String> {
+    fn mark_discarded(&mut self, entry: &BackupEntry, bytes: u64) -> Result<bool, String> {
         let (node, bytes) = (Some(self.node), bytes.max(1));
         self.record(BackupEntry { node, cut_ms: None, bytes, ..entry.clone() })
     }
 
-    /// Deletes a backup. It stays listed if the backup `neighbour` is missing too, since the storage may be unmounted.
+    /// Deletes a backup. Keeps its catalogue entry if backup `neighbour` is also missing: the storage may be unmounted.
     fn delete(&mut self, entry: &BackupEntry, neighbour: Option<&str>) -> Result<(), String> {
-        self.access.delete(&entry.location)?;
+        self.backup_io.delete(&entry.location)?;
         self.check_exists(neighbour)?;
-        self.unlist(entry, "is deleted")
+        self.remove(entry, "is deleted")
     }
 
     /// Fails during an unfinished restore: the data is incomplete, and the restore may still need any of the backups.
     fn check_not_restoring(&mut self) -> Result<(), String> {
-        if self.access.is_restoring()? { Err(RESTORING_ERROR.to_owned()) } else { Ok(()) }
+        if self.backup_io.is_restoring()? { Err(RESTORING_ERROR.to_owned()) } else { Ok(()) }
     }
 
     fn verify_backup(&mut self, location: &str) -> Result<(), String> {
-        self.access.verify(location)?.map_or(Ok(()), Err)
+        self.backup_io.verify(location)?.map_or(Ok(()), Err)
     }
 
     fn check_exists(&mut self, location: Option<&str>) -> Result<(), String> {
         match location {
-            Some(location) if self.access.size(location)? == 0 => {
+            Some(location) if self.backup_io.size(location)? == 0 => {
                 Err(format!("{location} has vanished: check that its share is mounted"))
             }
             _ => Ok(()),
         }
     }
 
-    /// Records `entry` in the catalogue, and returns whether it is now listed at its stage. The change is checked here
-    /// first, because a shard master of release 0.1.3 would accept any.
+    /// Records `entry` in the catalogue, and returns whether the catalogue now has it in the same lifecycle stage. The
+    /// change is checked here first, because a shard master of release 0.1.3 would accept any.
     fn record(&mut self, entry: BackupEntry) -> Result<bool, String> {
         let (location, stage) = (entry.location.clone(), entry.stage());
-        let (change, mut catalogue) = (CatalogueChange::Note(entry), self.access.catalogue()?);
-        if catalogue.accepts(&change) {
-            self.access.change(&change)?;
-            catalogue = self.access.catalogue()?;
+        let (change, mut catalogue) = (CatalogueChange::Note(entry), self.backup_io.catalogue()?);
+        if catalogue.accepts_change(&change) {
+            self.backup_io.change(&change)?;
+            catalogue = self.backup_io.catalogue()?;
         }
         Ok(catalogue.find(&location).is_some_and(|it| it.node.is_some() && it.stage() == stage))
     }
 
-    fn unlist(&mut self, entry: &BackupEntry, event: &str) -> Result<(), String> {
-        self.access.log(&entry.location, event);
-        self.access.change(&CatalogueChange::Forget(entry.location.clone()))
+    fn remove(&mut self, entry: &BackupEntry, event: &str) -> Result<(), String> {
+        self.backup_io.log(&entry.location, event);
+        self.backup_io.change(&CatalogueChange::Forget(entry.location.clone()))
     }
 }
 

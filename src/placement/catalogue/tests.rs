@@ -5,7 +5,7 @@ use super::*;
 const HOUR_MS: u64 = 3_600_000;
 const NEWEST_VERSION: ClusterVersion = ClusterVersion::NEWEST;
 
-fn schedule(to: &str, keep: u32, keep_s: u32) -> CatalogueChange {
+fn schedule_change(to: &str, keep: u32, keep_s: u32) -> CatalogueChange {
     CatalogueChange::Schedule(Some(Schedule {
         to: to.into(),
         every_s: 3_600,
@@ -16,15 +16,15 @@ fn schedule(to: &str, keep: u32, keep_s: u32) -> CatalogueChange {
 }
 
 fn hourly_catalogue(keep: u32, keep_s: u32) -> Catalogue {
-    let (mut catalogue, change) = (Catalogue::default(), schedule("/b", keep, keep_s));
+    let (mut catalogue, change) = (Catalogue::default(), schedule_change("/b", keep, keep_s));
     assert_eq!(change.check(), Ok(()));
     catalogue.apply(&change, HOUR_MS + 5, NEWEST_VERSION);
     catalogue
 }
 
 /// Returns a change that records the backup with this `number`.
-fn record(number: u32, cut_ms: Option<u64>, bytes: u64) -> CatalogueChange {
-    let location = BackupName::after(&[], "2026-01-01T00:00:00.000Z", number).path_in("/b");
+fn backup_change(number: u32, cut_ms: Option<u64>, bytes: u64) -> CatalogueChange {
+    let location = BackupName::next_after(&[], "2026-01-01T00:00:00.000Z", number).path_in("/b");
     CatalogueChange::Note(BackupEntry {
         location,
         node: Some(NodeId(1)),
@@ -37,7 +37,7 @@ fn record(number: u32, cut_ms: Option<u64>, bytes: u64) -> CatalogueChange {
 /// Records a complete backup in each of `hours`, numbered by its hour.
 fn add_backups(catalogue: &mut Catalogue, hours: impl IntoIterator<Item = u32>) {
     for hour in hours {
-        for change in [record(hour, None, 0), record(hour, Some(1), 9)] {
+        for change in [backup_change(hour, None, 0), backup_change(hour, Some(1), 9)] {
             assert!(catalogue.apply(&change, u64::from(hour) * HOUR_MS + 9, NEWEST_VERSION));
         }
     }
@@ -60,9 +60,9 @@ fn one_backup_is_due_in_each_period_until_it_is_verified() {
     let mut catalogue = hourly_catalogue(2, 0);
     add_unverified(&mut catalogue, "by hand", None);
     add_unverified(&mut catalogue, "/b/2026-01-01T00-00-00.000Z", Some(NodeId(1)));
-    catalogue.apply(&record(1, None, 0), HOUR_MS + 7, NEWEST_VERSION);
+    catalogue.apply(&backup_change(1, None, 0), HOUR_MS + 7, NEWEST_VERSION);
     assert_eq!(catalogue.due(HOUR_MS + 8), Some("/b"));
-    catalogue.apply(&record(1, Some(1), 9), HOUR_MS + 9, NEWEST_VERSION);
+    catalogue.apply(&backup_change(1, Some(1), 9), HOUR_MS + 9, NEWEST_VERSION);
     assert_eq!([2 * HOUR_MS - 1, 2 * HOUR_MS].map(|at| catalogue.due(at)), [None, Some("/b")]);
 }
 
@@ -73,7 +73,7 @@ fn old_and_unfinished_backups_expire_only_after_a_newer_one() {
         let mut catalogue = hourly_catalogue(keep, keep_s);
         add_unverified(&mut catalogue, "/b/2026-01-01T00-00-00.000Z", None);
         add_backups(&mut catalogue, 1..=4);
-        catalogue.apply(&record(5, None, 0), 5 * HOUR_MS, NEWEST_VERSION);
+        catalogue.apply(&backup_change(5, None, 0), 5 * HOUR_MS, NEWEST_VERSION);
         assert_eq!(expired_hours(&catalogue), old);
         add_backups(&mut catalogue, [6]);
         assert_eq!(expired_hours(&catalogue)[0], 5);
@@ -105,12 +105,12 @@ fn unverified_backups_do_not_expire_older_ones() {
 
 #[test]
 fn moving_or_removing_a_schedule_disowns_its_backups() {
-    let (end, same) = (CatalogueChange::Schedule(None), schedule("/b/", 1, 0));
+    let (end, same) = (CatalogueChange::Schedule(None), schedule_change("/b/", 1, 0));
     let cases = [
         (vec![same.clone(), same.clone()], NEWEST_VERSION, &[2, 1][..]),
         (vec![same.clone()], ClusterVersion::FIFTH, &[]),
         (vec![end, same.clone()], NEWEST_VERSION, &[]),
-        (vec![schedule("/c", 1, 0), same], NEWEST_VERSION, &[]),
+        (vec![schedule_change("/c", 1, 0), same], NEWEST_VERSION, &[]),
     ];
     for (changes, version, old) in cases {
         let mut catalogue = hourly_catalogue(9, 0);
@@ -126,15 +126,18 @@ fn moving_or_removing_a_schedule_disowns_its_backups() {
 #[test]
 fn a_discarded_backup_is_never_listed_again() {
     let mut catalogue = hourly_catalogue(1, 0);
-    let (discard, complete) = (record(1, None, 4), record(1, Some(1), 9));
-    catalogue.apply(&record(1, None, 0), 2 * HOUR_MS, NEWEST_VERSION);
-    assert!(!catalogue.accepts(&discard), "no later one is complete");
+    let (discard, complete) = (backup_change(1, None, 4), backup_change(1, Some(1), 9));
+    catalogue.apply(&backup_change(1, None, 0), 2 * HOUR_MS, NEWEST_VERSION);
+    assert!(!catalogue.accepts_change(&discard), "no later one is complete");
     add_backups(&mut catalogue, [3]);
-    assert!(!catalogue.accepts(&record(3, None, 9)) && !catalogue.accepts(&record(3, None, 0)));
+    assert!(
+        !catalogue.accepts_change(&backup_change(3, None, 9))
+            && !catalogue.accepts_change(&backup_change(3, None, 0))
+    );
     assert!(catalogue.apply(&discard, 4 * HOUR_MS, NEWEST_VERSION));
     assert!(!catalogue.apply(&complete, 4 * HOUR_MS, NEWEST_VERSION));
     catalogue.backups.remove(0);
-    assert!(!catalogue.accepts(&complete) && !catalogue.accepts(&discard));
+    assert!(!catalogue.accepts_change(&complete) && !catalogue.accepts_change(&discard));
     assert!(catalogue.apply(&complete, 4 * HOUR_MS, ClusterVersion::FIFTH), "old logs replay");
 }
 

@@ -1,4 +1,4 @@
-//! Applies an [`MapAmendment`] to the working copy of the shard map.
+//! Applies a [`MapAmendment`] to the working copy of the shard map.
 
 use super::MapDraft;
 use crate::balance::place_lanes;

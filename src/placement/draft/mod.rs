@@ -64,7 +64,8 @@ impl MapDraft {
         let has_policy = self.policy != Policy::default();
         let (map, Policy { handled, pinned, .. }) = (&self.map, &mut self.policy);
         match command {
-            // Record this even with the default policy. Otherwise the lane's leader is recomputed from its group's.
+            // Record a lane's manual leader even with the default policy, or it would be recomputed from the group's
+            // leader.
             Command::SetLeader { group, .. } if group.lane() > 0 => {
                 handled.extend([*group, group.base()]);
             }
@@ -311,7 +312,7 @@ impl MapDraft {
         if !self.is_listed(group)? {
             return Err(Refusal::UnknownGroup(group));
         }
-        // An operator may choose a node that was replaced.
+        // An operator may choose any node that is not draining, even one that was replaced after a failure.
         let nodes = self.map.nodes.iter().map(|node| node.id);
         let mut hosts: Vec<_> = nodes.filter(|node| !self.map.draining.contains(node)).collect();
         let can_be = members.iter().all(|member| hosts.contains(member)) && !members.is_empty();

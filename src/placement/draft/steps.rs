@@ -28,7 +28,7 @@ impl MapDraft {
             let info = self.map.group(group).filter(|_| group.lane() == 0);
             info.ok_or(Refusal::UnknownGroup(group))?;
             insert_or_remove(&mut self.policy.pinned, group, is_pinned);
-            // A pinned group's lanes keep the leaders that they were given.
+            // The lanes of a pinned group keep their manually chosen leaders.
             self.policy.handled.retain(|it| it.base() != group || is_pinned && it.lane() > 0);
         }
         if let Some(replicas) = change.settings.replicas {
@@ -75,7 +75,7 @@ impl MapDraft {
             return Err(Refusal::NoChange);
         }
         match &step.action {
-            Action::Place { groups, lost } => self.place(groups, lost)?,
+            Action::Place { groups, lost_nodes } => self.place(groups, lost_nodes)?,
             Action::ReinstateNode(node) => {
                 self.policy.lost.remove(node);
                 self.place_replicas();
@@ -130,7 +130,7 @@ impl MapDraft {
         runs: &[(u16, u16)],
     ) -> Result<(), Refusal> {
         let stays = self.map.active().any(|it| it.id == to);
-        if !stays || self.policy.is_exempt(from) || self.policy.is_exempt(to) {
+        if !stays || self.policy.is_fixed(from) || self.policy.is_fixed(to) {
             return Err(Refusal::NoChange);
         }
         for &(first, last) in runs {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{Command, Master, MasterParts};
 
-fn master(groups: u32) -> Master {
+fn new_master(groups: u32) -> Master {
     let node = |id| {
         let (client_address, peer_address) = (format!("host{id}:1"), format!("host{id}:2"));
         NodeInfo { id: NodeId(id), client_address, peer_address }
@@ -11,7 +11,7 @@ fn master(groups: u32) -> Master {
 
 #[test]
 fn scattered_moves_evict_the_oldest_history() {
-    let mut master = master(2);
+    let mut master = new_master(2);
     // Moving every second slot produces the maximum number of ranges.
     let slots: Vec<Slot> = Slot::all().filter(|slot| slot.number() % 2 == 0).collect();
     for turn in 0..100 {
@@ -27,7 +27,7 @@ fn scattered_moves_evict_the_oldest_history() {
 
 #[test]
 fn history_is_limited_to_epochs_max() {
-    let mut master = master(1);
+    let mut master = new_master(1);
     for turn in 0..EPOCHS_MAX as u64 {
         let node = NodeId(1);
         let command = if turn % 2 == 0 { Command::Drain(node) } else { Command::Undrain(node) };
@@ -42,7 +42,7 @@ fn history_is_limited_to_epochs_max() {
 
 #[test]
 fn history_describes_each_change() {
-    let mut master = master(2);
+    let mut master = new_master(2);
     let first = master.latest().clone();
     master
         .apply(&Command::Join { groups: 1, lanes: 1, incarnations: vec![] }, WallTime(5))
@@ -65,7 +65,7 @@ fn history_describes_each_change() {
 /// A history received from another node is validated by undoing all of it.
 #[test]
 fn a_history_that_does_not_lead_to_the_map_is_refused() {
-    let mut master = master(2);
+    let mut master = new_master(2);
     master
         .apply(&Command::Join { groups: 1, lanes: 1, incarnations: vec![] }, WallTime(5))
         .expect("accepted");
@@ -89,7 +89,7 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
         |history| history[0].ranges[0] = (7, u16::MAX, GroupId(1)),
         |history| history[0].ranges.clear(),
         |history| history[0].groups.new.push(GroupId(8)),
-        |history| history[1].draining.push(NodeId(8)),
+        |history| history[1].drain_diff.push(NodeId(8)),
     ];
     for (place, harm) in harms.into_iter().enumerate() {
         let mut parts = parts.clone();

@@ -5,7 +5,7 @@ use sunstar_base::{NodeId, SLOT_COUNT, Slot, SlotSet};
 use super::*;
 use crate::{META, NodeInfo, PolicyChange, REPLICAS};
 
-fn node(id: u64) -> NodeInfo {
+fn node_info(id: u64) -> NodeInfo {
     NodeInfo {
         id: NodeId(id),
         client_address: format!("host{id}:1"),
@@ -13,8 +13,8 @@ fn node(id: u64) -> NodeInfo {
     }
 }
 
-fn master(nodes: u64, groups: u32) -> Master {
-    let nodes = (1..=nodes).map(node).collect();
+fn new_master(nodes: u64, groups: u32) -> Master {
+    let nodes = (1..=nodes).map(node_info).collect();
     Master::new(ShardMap::initial(nodes, groups).expect("valid"))
 }
 
@@ -35,7 +35,7 @@ fn replica_count(master: &Master, node: u64) -> usize {
 
 #[test]
 fn slots_stay_balanced_as_groups_join_and_leave() {
-    let mut master = master(3, 3);
+    let mut master = new_master(3, 3);
     assert_eq!(
         apply(&mut master, &Command::Join { groups: 2, lanes: 1, incarnations: vec![] }),
         Ok(2)
@@ -58,7 +58,7 @@ fn leaders_of_new_groups_are_spread_over_cores() {
     for (nodes, cores, at_once) in
         [(2, 2, 1), (2, 4, 1), (3, 3, 1), (3, 6, 1), (2, 2, 8), (3, 6, 8)]
     {
-        let mut master = master(nodes, u32::try_from(nodes).expect("few") * cores);
+        let mut master = new_master(nodes, u32::try_from(nodes).expect("few") * cores);
         for _ in 0..40 / at_once {
             let join = Command::Join { groups: at_once, lanes: 1, incarnations: vec![] };
             apply(&mut master, &join).expect("accepted");
@@ -84,7 +84,7 @@ fn lane_leaders(master: &Master) -> Vec<u64> {
 }
 
 fn with_lanes(nodes: u64, groups: u32, lanes: u16) -> Result<ShardMap, Refusal> {
-    master(nodes, groups).latest().clone().with_lanes(lanes)
+    new_master(nodes, groups).latest().clone().with_lanes(lanes)
 }
 
 fn elect(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
@@ -93,7 +93,7 @@ fn elect(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
 
 #[test]
 fn a_first_map_has_lanes_only_if_asked() {
-    assert_eq!(with_lanes(3, 5_000, 1).as_ref(), Ok(master(3, 5_000).latest()));
+    assert_eq!(with_lanes(3, 5_000, 1).as_ref(), Ok(new_master(3, 5_000).latest()));
     let map = with_lanes(5, 7, 3).expect("three replicas");
     assert_eq!(ShardMap::from_parts(map.to_parts()).as_ref(), Ok(&map));
     for group in &map.groups {
@@ -124,7 +124,7 @@ fn a_lane_keeps_its_manual_leader_until_a_full_rebalance() {
             &mut master,
             &Command::SetPolicy(PolicyChange { pins, ..PolicyChange::default() }),
         );
-        apply(&mut master, &Command::AddNode(node(4))).expect("new");
+        apply(&mut master, &Command::AddNode(node_info(4))).expect("new");
         assert_eq!(lane_leaders(&master), leaders);
     }
 }
@@ -140,7 +140,7 @@ fn other_lanes_avoid_a_manually_chosen_leader() {
 
 #[test]
 fn lanes_are_added_and_removed_with_their_group() {
-    let mut master = master(4, 2);
+    let mut master = new_master(4, 2);
     let (group, lanes) = (GroupId(3), [1, 2].map(|lane| GroupId(3).with_lane(lane)));
     assert_eq!(
         apply(&mut master, &Command::Join { groups: 1, lanes: 3, incarnations: vec![] }),
@@ -168,7 +168,7 @@ fn lanes_are_added_and_removed_with_their_group() {
 
 #[test]
 fn moved_slots_stay_until_the_next_rebalance() {
-    let mut master = master(3, 2);
+    let mut master = new_master(3, 2);
     let slots: Vec<Slot> = (0..100).filter_map(Slot::new).collect();
     let to = GroupId(2);
     assert_eq!(apply(&mut master, &Command::Move { slots: slots.clone(), to }), Ok(2));
@@ -181,12 +181,12 @@ fn moved_slots_stay_until_the_next_rebalance() {
 
 #[test]
 fn a_node_can_be_drained_once_another_is_added() {
-    let mut master = master(3, 4);
+    let mut master = new_master(3, 4);
     let refusal = apply(&mut master, &Command::Drain(NodeId(1)));
     let expected = Refusal::TooFewNodes { group: GroupId(1), replicas: 3, left: 2 };
     assert_eq!(refusal, Err(expected));
     assert_eq!(master.latest().epoch, 1, "nothing changed");
-    apply(&mut master, &Command::AddNode(node(4))).expect("accepted");
+    apply(&mut master, &Command::AddNode(node_info(4))).expect("accepted");
     assert_eq!([1, 2, 3, 4].map(|id| replica_count(&master, id)), [3, 3, 3, 3]);
     assert_eq!(
         apply(&mut master, &Command::RemoveNode(NodeId(1))),
@@ -200,9 +200,9 @@ fn a_node_can_be_drained_once_another_is_added() {
 
 #[test]
 fn a_single_node_cluster_gains_replicas_as_nodes_join() {
-    let mut master = master(1, 2);
+    let mut master = new_master(1, 2);
     for id in 2..=3 {
-        apply(&mut master, &Command::AddNode(node(id))).expect("accepted");
+        apply(&mut master, &Command::AddNode(node_info(id))).expect("accepted");
     }
     let groups = &master.latest().groups;
     assert!(groups.iter().all(|group| group.members == [1, 2, 3].map(NodeId)), "{groups:?}");
@@ -210,7 +210,7 @@ fn a_single_node_cluster_gains_replicas_as_nodes_join() {
 
 #[test]
 fn the_map_records_manual_member_and_leader_changes() {
-    let mut master = master(5, 2);
+    let mut master = new_master(5, 2);
     let set = |members: &[u64], since| Command::SetMembers {
         group: GroupId(1),
         members: members.iter().copied().map(NodeId).collect(),
@@ -247,7 +247,7 @@ fn the_map_records_manual_member_and_leader_changes() {
 
 #[test]
 fn invalid_commands_are_rejected_with_a_reason() {
-    let mut master = master(3, 2);
+    let mut master = new_master(3, 2);
     let (g1, g2, g9) = (GroupId(1), GroupId(2), GroupId(9));
     let slot = Slot::new(7).expect("small");
     for (command, refusal) in [
@@ -267,14 +267,14 @@ fn invalid_commands_are_rejected_with_a_reason() {
         (Command::Forget(g9), Refusal::UnknownGroup(g9)),
         (Command::Move { slots: vec![slot], to: g9 }, Refusal::UnknownGroup(g9)),
         (Command::Forget(g1), Refusal::NotLeaving(g1)),
-        (Command::AddNode(node(0)), Refusal::ZeroNode),
+        (Command::AddNode(node_info(0)), Refusal::ZeroNode),
         (
-            Command::AddNode(NodeInfo { peer_address: "h".repeat(263), ..node(4) }),
+            Command::AddNode(NodeInfo { peer_address: "h".repeat(263), ..node_info(4) }),
             Refusal::LongAddress { length: 263 },
         ),
-        (Command::AddNode(node(3)), Refusal::NoChange),
+        (Command::AddNode(node_info(3)), Refusal::NoChange),
         (
-            Command::AddNode(NodeInfo { peer_address: "host2:1".to_owned(), ..node(4) }),
+            Command::AddNode(NodeInfo { peer_address: "host2:1".to_owned(), ..node_info(4) }),
             Refusal::AddressTaken { node: NodeId(2), address: "host2:1".to_owned() },
         ),
         (Command::Drain(NodeId(8)), Refusal::UnknownNode(NodeId(8))),
@@ -300,7 +300,7 @@ fn random_command(master: &Master, random: &mut fastrand::Rng) -> Command {
             let slots = (0..count).filter_map(|_| Slot::new(random.u16(0..SLOT_COUNT))).collect();
             Command::Move { slots, to: group(random) }
         }
-        3 => Command::AddNode(node(random.u64(1..9))),
+        3 => Command::AddNode(node_info(random.u64(1..9))),
         4 => Command::Drain(NodeId(random.u64(1..9))),
         5 => Command::Undrain(NodeId(random.u64(1..9))),
         6 => Command::RemoveNode(NodeId(random.u64(1..9))),
@@ -355,7 +355,7 @@ fn check_invariants(master: &Master, by_hand: bool) {
 fn random_commands_keep_the_map_valid_and_deterministic() {
     for seed in 0..20 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (mut first, mut second) = (master(3, 3), master(3, 3));
+        let (mut first, mut second) = (new_master(3, 3), new_master(3, 3));
         let (mut maps, mut by_hand) = (vec![first.latest().clone()], false);
         for _ in 0..60 {
             let command = random_command(&first, &mut random);
@@ -386,11 +386,11 @@ fn random_commands_keep_the_map_valid_and_deterministic() {
 /// A caller that retries after a lost response gets `NoChange`.
 #[test]
 fn commands_are_idempotent() {
-    let mut master = master(4, 3);
+    let mut master = new_master(4, 3);
     let slots: Vec<Slot> = Slot::all().take(10).collect();
     for command in [
-        Command::AddNode(node(5)),
-        Command::AddNode(NodeInfo { client_address: "elsewhere:1".to_owned(), ..node(5) }),
+        Command::AddNode(node_info(5)),
+        Command::AddNode(NodeInfo { client_address: "elsewhere:1".to_owned(), ..node_info(5) }),
         Command::Move { slots, to: GroupId(3) },
         Command::Leave { groups: vec![GroupId(1), GroupId(2), GroupId(1)] },
         Command::Forget(GroupId(1)),
@@ -421,7 +421,7 @@ fn input_order_does_not_affect_the_map() {
         }
         Master::new(ShardMap::from_parts(parts).expect("the same map"))
     };
-    let first = ShardMap::initial((1..=5).map(node).collect(), 7).expect("valid");
+    let first = ShardMap::initial((1..=5).map(node_info).collect(), 7).expect("valid");
     let commands = |reversed: bool| {
         let mut groups = vec![GroupId(2), GroupId(5), GroupId(8)];
         let mut slots: Vec<Slot> = Slot::all().step_by(7).collect();
@@ -451,17 +451,17 @@ fn input_order_does_not_affect_the_map() {
 
 #[test]
 fn the_meta_group_moves_only_when_it_must() {
-    let mut master = master(2, 4);
+    let mut master = new_master(2, 4);
     let meta = |master: &Master| {
         let meta = &master.latest().meta;
         (meta.members.iter().map(|member| member.0).collect::<Vec<_>>(), meta.preferred_leader.0)
     };
     assert_eq!(meta(&master), (vec![1, 2], 2));
-    apply(&mut master, &Command::AddNode(node(3))).expect("accepted");
+    apply(&mut master, &Command::AddNode(node_info(3))).expect("accepted");
     assert_eq!(meta(&master), (vec![1, 2, 3], 2));
     for command in [
-        Command::AddNode(node(4)),
-        Command::AddNode(node(5)),
+        Command::AddNode(node_info(4)),
+        Command::AddNode(node_info(5)),
         Command::Join { groups: 9, lanes: 1, incarnations: vec![] },
     ] {
         apply(&mut master, &command).expect("accepted");
@@ -479,13 +479,13 @@ fn the_meta_group_moves_only_when_it_must() {
 
 #[test]
 fn a_group_remembers_its_founders_and_when_its_members_changed() {
-    let mut master = master(3, 2);
+    let mut master = new_master(3, 2);
     let dates = |master: &Master, group| {
         let info = master.latest().group(GroupId(group)).expect("listed");
         (info.founders.len(), info.born, info.members_epoch)
     };
     assert_eq!(dates(&master, 1), (3, 1, 1));
-    apply(&mut master, &Command::AddNode(node(4))).expect("accepted");
+    apply(&mut master, &Command::AddNode(node_info(4))).expect("accepted");
     apply(&mut master, &Command::Join { groups: 1, lanes: 1, incarnations: vec![] })
         .expect("accepted");
     assert_eq!(dates(&master, 3), (3, 3, 3), "its members are not those of a change");

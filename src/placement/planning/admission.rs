@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use sunstar_base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT};
 
-use super::capacity::{Facts, Ratio};
+use super::capacity::{Stats, Utilization};
 use super::check::{Initiator, Violation, check_safety};
 use super::evacuation;
-use super::refit::{Options, improve};
+use super::refit::{PlacementOptions, improve_placement};
 use crate::balance::assign_evenly;
 use crate::draft::MapDraft;
 use crate::{Action, Command, GroupInfo, Layout, MapAmendment, Master, Step};
@@ -27,23 +27,23 @@ pub struct View<'a> {
 }
 
 /// A command ready to be logged, with the resulting map and the result of the safety check.
-pub(super) struct Adjusted {
+pub(super) struct AdjustedCommand {
     pub(super) command: Command,
     pub(super) new_state: MapDraft,
     pub(super) check_result: Result<(), Violation>,
 }
 
-/// Adjusts a command to sizes and health, as far as the cluster version allows. An invalid command is unchanged.
-pub(super) fn adjust(
-    facts: &Facts,
+/// Adapts a command to group sizes and node health, if the cluster version allows. Invalid commands stay unchanged.
+pub(super) fn adjust_command(
+    facts: &Stats,
     seat: View<'_>,
     command: Command,
     author: Initiator,
-) -> Adjusted {
+) -> AdjustedCommand {
     let (master, amends) = (seat.master, seat.version.rules().amends_placements());
     let fitted = |command: Command, after: MapDraft| {
         let check_result = check_safety(facts, master, &after, author);
-        Adjusted { command, new_state: after, check_result }
+        AdjustedCommand { command, new_state: after, check_result }
     };
     if let Command::Arrange(layout) = command
         && amends
@@ -55,14 +55,19 @@ pub(super) fn adjust(
     if plain.apply(&command).is_err() {
         return fitted(command, master.working_copy());
     }
-    if !amends || !places_by_counts(&command) {
+    if !amends || !uses_count_placement(&command) {
         return fitted(command, plain);
     }
     let moves_empty_groups = !matches!(command, Command::Move { .. });
-    let avoiding = avoid_quorumless(facts, master, &plain).filter(|_| moves_empty_groups);
-    let refitted = |defers| {
+    let avoiding = avoid_quorumless_groups(facts, master, &plain).filter(|_| moves_empty_groups);
+    let refitted = |may_defer_drain| {
         let chosen = avoiding.as_ref().unwrap_or(&plain);
-        let after = improve(facts, master, chosen, Options { moves_empty_groups, defers });
+        let after = improve_placement(
+            facts,
+            master,
+            chosen,
+            PlacementOptions { moves_empty_groups, may_defer_drain },
+        );
         let command = match MapAmendment::from_diff(&plain.map, &after.map) {
             Some(_) if matches!(command, Command::Arrange(_)) => {
                 arrange_command(master, command.clone(), &after)
@@ -93,7 +98,7 @@ fn arrange_command(master: &Master, command: Command, after: &MapDraft) -> Comma
 }
 
 /// If `plain` gives slots to groups without a majority, returns a copy that spreads them over the other owners.
-fn avoid_quorumless(facts: &Facts, master: &Master, plain: &MapDraft) -> Option<MapDraft> {
+fn avoid_quorumless_groups(facts: &Stats, master: &Master, plain: &MapDraft) -> Option<MapDraft> {
     let (stranded, others): (Vec<_>, Vec<_>) =
         plain.map.owning_groups().into_iter().partition(|it| facts.quorumless.contains(it));
     (!stranded.is_empty() && !others.is_empty()).then(|| {
@@ -106,16 +111,17 @@ fn avoid_quorumless(facts: &Facts, master: &Master, plain: &MapDraft) -> Option<
 
 /// Returns the command to log for an automatic step, unless the step fails the safety check.
 pub(super) fn admit_step(
-    facts: &Facts,
+    facts: &Stats,
     seat: View<'_>,
     command: Command,
 ) -> Result<Command, Violation> {
-    let Adjusted { command, check_result, .. } = adjust(facts, seat, command, Initiator::Cluster);
+    let AdjustedCommand { command, check_result, .. } =
+        adjust_command(facts, seat, command, Initiator::Cluster);
     check_result.map(|()| command)
 }
 
 /// Whether the command places replicas or slots by counts alone, rather than naming their destinations.
-fn places_by_counts(command: &Command) -> bool {
+fn uses_count_placement(command: &Command) -> bool {
     match command {
         Command::Take(Step { action, .. }) => matches!(action, Action::ReinstateNode(_)),
         Command::SetMembers { .. } | Command::SetLeader { .. } | Command::Amended(..) => false,
@@ -125,7 +131,7 @@ fn places_by_counts(command: &Command) -> bool {
 
 /// Puts all slots in one group, if `layout` asks for that and they fit. Unless the layout is pinned, the result must
 /// not be so full that the balancer would spread the slots again.
-fn gather_in_one_group(facts: &Facts, master: &Master, layout: Layout) -> Option<MapDraft> {
+fn gather_in_one_group(facts: &Stats, master: &Master, layout: Layout) -> Option<MapDraft> {
     let map = master.latest();
     let is_new = layout == Layout::New && map.has_initial_owners();
     if !is_new && !matches!(layout, Layout::Gathered | Layout::Pinned) {
@@ -143,7 +149,10 @@ fn gather_in_one_group(facts: &Facts, master: &Master, layout: Layout) -> Option
         let bytes = facts.sizes.by_group(&draft.map)[&group.id];
         let would_stay = layout == Layout::Pinned
             || map.nodes.len() == group.members.len()
-            || group.members.iter().all(|&node| facts.usage(node, bytes) <= Ratio::HALF);
+            || group
+                .members
+                .iter()
+                .all(|&node| facts.utilization(node, bytes) <= Utilization::HALF);
         // If the data's size is unknown, do not assume that it needs several groups. The caller reports the unknown size.
         let verdict = check_safety(facts, master, &draft, Initiator::Operator);
         (would_stay && matches!(verdict, Ok(()) | Err(Violation::UnknownSize(_)))).then_some(draft)

@@ -8,7 +8,7 @@ use super::cluster_state::{Health, PlanInput};
 use super::report::BackupWork;
 use crate::Tasks;
 
-/// Seconds before a failed backup is retried on any node, and on the node that failed; at most the backup period.
+/// The retry delays of a failed backup in seconds: on any node, and on the same node. Capped at the backup period.
 const BACKUP_RETRY_S: u64 = 10;
 const SAME_NODE_RETRY_S: u64 = 60;
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::admission::View;
-use super::capacity::Ratio;
+use super::capacity::Utilization;
 use super::check::{Initiator, check_safety};
 use super::cluster_state::{COPY_DELAY, Footprint, PlanInput, Proposal};
 use super::formatting::{join, mebibytes};
@@ -26,9 +26,9 @@ const GAP_BYTES_MIN: u64 = 256 << 10;
 /// The maximum number of balancing steps in one log entry. Planning them blocks the shard master's core.
 const BATCH_STEPS_MAX: usize = 64;
 
-/// A pair of nodes in which `from` uses clearly more of its memory than `to`.
+/// A memory imbalance between two nodes: `fuller_node` has a clearly higher utilization than the target node.
 struct MemoryGap<'a> {
-    cluster: &'a PlanInput<'a>,
+    input: &'a PlanInput<'a>,
     usage: &'a BTreeMap<NodeId, Footprint>,
     fuller_node: NodeId,
     target: NodeId,
@@ -38,14 +38,14 @@ struct MemoryGap<'a> {
 
 /// Proposes a step that reduces the largest reducible memory imbalance, if a node is full enough to justify it.
 pub(super) fn balance_memory(situation: &PlanInput<'_>) -> Option<Proposal> {
-    // A manual layout (operator-chosen groups, or no non-cluster listener) is balanced however little memory is used.
+    // Balance a manual layout (operator-chosen groups, or no non-cluster listener) even at low memory utilization.
     relieve_node(
         situation,
-        if situation.map.layout == Layout::Manual { Ratio(0) } else { Ratio::HALF },
+        if situation.map.layout == Layout::Manual { Utilization(0) } else { Utilization::HALF },
     )
 }
 
-/// Combines `first` with the steps that would follow it, if the cluster version can log them as one.
+/// Merges the balancing step `first` and its follow-up steps into one command, if the cluster version supports that.
 pub(super) fn batch_steps(situation: &PlanInput<'_>, first: &Proposal) -> Option<Command> {
     let PlanInput { map, facts, view: View { master, version, .. }, .. } = *situation;
     if !version.rules().amends_placements() || map.layout == Layout::Manual {
@@ -58,7 +58,7 @@ pub(super) fn batch_steps(situation: &PlanInput<'_>, first: &Proposal) -> Option
     for _ in 1..BATCH_STEPS_MAX {
         let then = situation.with_draft(&draft);
         // Once several groups own slots, balance across all nodes, because that postpones the next move the longest.
-        let floor = if then.slots.len() > 1 { Ratio(0) } else { Ratio::HALF };
+        let floor = if then.slot_counts.len() > 1 { Utilization(0) } else { Utilization::HALF };
         let narrowing = is_for_memory.then(|| relieve_node(&then, floor)).flatten();
         let Some(step) = narrowing.or_else(|| split_largest(&then)) else { break };
         let mut next = draft.clone();
@@ -82,14 +82,14 @@ pub(super) fn batch_steps(situation: &PlanInput<'_>, first: &Proposal) -> Option
 }
 
 /// Proposes a step that moves data off a node that is fuller than `floor`.
-fn relieve_node(situation: &PlanInput<'_>, floor: Ratio) -> Option<Proposal> {
-    let (held, mut nodes) = (&situation.node_footprints(), situation.eligible());
-    let share = |node: NodeId| situation.facts.usage(node, held[&node].bytes);
+fn relieve_node(situation: &PlanInput<'_>, floor: Utilization) -> Option<Proposal> {
+    let (held, mut nodes) = (&situation.node_footprints(), situation.candidates());
+    let share = |node: NodeId| situation.facts.utilization(node, held[&node].bytes);
     // Among equally full nodes, such as empty ones, the largest comes first.
     nodes.sort_by_key(|&node| (share(node), u64::MAX - situation.facts.capacity(node).soft_limit));
     nodes.iter().rev().take_while(|&&from| share(from) > floor).find_map(|&from| {
         let is_there =
-            |it: &&GroupInfo| it.members.contains(&from) && !situation.policy.is_exempt(it.id);
+            |it: &&GroupInfo| it.members.contains(&from) && !situation.policy.is_fixed(it.id);
         let groups: Vec<_> = situation.map.groups.iter().filter(is_there).collect();
         let is_emptier =
             |&&to: &&NodeId| share(to).0 * 100 < share(from).0 * (100 - GAP_TOLERANCE_PERCENT);
@@ -103,41 +103,41 @@ fn relieve_node(situation: &PlanInput<'_>, floor: Ratio) -> Option<Proposal> {
 
 impl<'a> MemoryGap<'a> {
     fn between_nodes(
-        cluster: &'a PlanInput<'a>,
+        input: &'a PlanInput<'a>,
         usage: &'a BTreeMap<NodeId, Footprint>,
         fuller_node: NodeId,
         target: NodeId,
     ) -> Self {
-        let gap = Self { cluster, usage, fuller_node, target, bytes: 0 };
+        let gap = Self { input, usage, fuller_node, target, bytes: 0 };
         Self {
             bytes: 2 * usage[&fuller_node]
                 .bytes
-                .saturating_sub(gap.ideal(fuller_node, &[fuller_node, target])),
+                .saturating_sub(gap.balanced_bytes(fuller_node, &[fuller_node, target])),
             ..gap
         }
     }
 
     /// Returns the bytes that `node` would hold if all `peers` were equally full.
-    fn ideal(&self, node: NodeId, peers: &[NodeId]) -> u64 {
-        let whole = |node: &NodeId| u128::from(self.cluster.facts.capacity(*node).soft_limit);
+    fn balanced_bytes(&self, node: NodeId, peers: &[NodeId]) -> u64 {
+        let whole = |node: &NodeId| u128::from(self.input.facts.capacity(*node).soft_limit);
         let bytes: u64 = peers.iter().map(|it| self.usage[it].bytes).sum();
         let fair = u128::from(bytes) * whole(&node) / peers.iter().map(whole).sum::<u128>();
         u64::try_from(fair).expect("a part of the bytes")
     }
 
     /// Returns the memory utilization of `node` with `more` additional bytes.
-    fn usage(&self, node: NodeId, more: u64) -> Ratio {
-        self.cluster.facts.usage(node, self.usage[&node].bytes + more)
+    fn usage(&self, node: NodeId, more: u64) -> Utilization {
+        self.input.facts.utilization(node, self.usage[&node].bytes + more)
     }
 
     fn propose_step(&self, groups: &[&GroupInfo]) -> Option<Proposal> {
-        let Self { cluster, fuller_node: from, target: to, .. } = *self;
+        let Self { input, fuller_node: from, target: to, .. } = *self;
         let may_go = |it: &&&GroupInfo| {
-            let is_up = it.members.iter().all(|node| !cluster.facts.down.contains(node));
-            is_up && cluster.policy.may_replace(&it.members, from, to)
+            let is_up = it.members.iter().all(|node| !input.facts.down.contains(node));
+            is_up && input.policy.may_replace(&it.members, from, to)
         };
         let mut groups: Vec<_> =
-            groups.iter().filter(may_go).map(|&it| (cluster.footprint(it.id).bytes, it)).collect();
+            groups.iter().filter(may_go).map(|&it| (input.footprint(it.id).bytes, it)).collect();
         groups.sort_by_key(|&(bytes, _)| bytes.abs_diff(self.bytes / 2));
         let whole = groups.iter().find_map(|&(bytes, group)| self.move_replica(group, bytes));
         let (what, action) =
@@ -146,32 +146,33 @@ impl<'a> MemoryGap<'a> {
             format!("{} ({}%)", mebibytes(self.usage[&node].bytes), self.usage(node, 0).percent())
         });
         let reason = format!("{from} holds {most} and {to} {least}: {what}");
-        let delay = if self.usage(from, 0) > Ratio::CRITICAL { Micros(0) } else { COPY_DELAY };
+        let delay =
+            if self.usage(from, 0) > Utilization::CRITICAL { Micros(0) } else { COPY_DELAY };
         Some(Proposal { reason, action, delay })
     }
 
-    /// Whether moving `bytes` clearly helps: the destination stays a quarter of the gap below the source's old level.
+    /// Whether moving `bytes` helps: the target must stay below the source's old utilization by a quarter of the gap.
     fn is_worth_moving(&self, bytes: u64) -> bool {
         let [most, least] = [self.fuller_node, self.target].map(|node| self.usage(node, 0).0);
         bytes >= (self.usage[&self.fuller_node].bytes / 100).max(1)
             && self.usage(self.target, bytes).0 <= most - (most - least) / 4
-            && self.cluster.facts.fits(self.target, self.usage[&self.target].bytes + bytes)
+            && self.input.facts.fits(self.target, self.usage[&self.target].bytes + bytes)
     }
 
     /// Whether a recent automatic step may be reversed before its cooldown ends, because a node is filling up.
     fn may_undo_step(&self) -> bool {
-        self.usage(self.fuller_node, 0) > Ratio::HALF
+        self.usage(self.fuller_node, 0) > Utilization::HALF
     }
 
     fn would_undo_recent_move(&self, group: &GroupInfo) -> bool {
-        let mut formerly = self.cluster.previous(group.id);
+        let mut formerly = self.input.past_layouts(group.id);
         !self.may_undo_step() && formerly.any(|former| former.members.contains(&self.target))
     }
 
-    /// Whether earlier steps of this batch took slots from `group`. A new member would initially copy those too.
+    /// Whether earlier steps of this batch move slots out of `group`. A new replica would still have to copy those slots.
     fn is_losing_slots(&self, group: GroupId) -> bool {
         let mut owners =
-            self.cluster.view.master.latest().owners().iter().zip(self.cluster.map.owners());
+            self.input.view.master.latest().owners().iter().zip(self.input.map.owners());
         owners.any(|(&was, &is)| was == group && is != group)
     }
 
@@ -185,30 +186,30 @@ impl<'a> MemoryGap<'a> {
                 with_member_replaced(&group.members, self.fuller_node, self.target),
             )];
             let what = format!("move {} with {}", group.id, mebibytes(bytes));
-            (what, Action::Place { groups, lost: Vec::new() })
+            (what, Action::Place { groups, lost_nodes: Vec::new() })
         })
     }
 
     fn split_group(&self, group: &GroupInfo) -> Option<(String, Action)> {
-        let PlanInput { facts, map, policy, .. } = *self.cluster;
+        let PlanInput { facts, map, policy, .. } = *self.input;
         let members = with_member_replaced(&group.members, self.fuller_node, self.target);
         let split = GroupSplit { facts, map, policy, group: group.id, members };
         let barred = self
-            .cluster
+            .input
             .recently_moved_from(split.existing_destination().filter(|_| !self.may_undo_step()));
         let portion = split.select_slots(self.bytes_to_move(), &barred);
         let gains = self.is_worth_moving(portion.bytes) && portion.bytes >= self.bytes / 8;
         (gains && !self.would_undo_recent_move(group)).then(|| split.next_step(portion))?
     }
 
-    /// Returns roughly the bytes to move to bring one of the two nodes to the mean of their zones.
+    /// Estimates the bytes to move so that the source or target node reaches the mean utilization of their zones.
     fn bytes_to_move(&self) -> u64 {
-        let zone_of = |node: &NodeId| self.cluster.policy.zones.get(node);
+        let zone_of = |node: &NodeId| self.input.policy.zones.get(node);
         let zones = [self.fuller_node, self.target].map(|node| zone_of(&node));
         let peers: Vec<_> =
-            self.cluster.eligible().into_iter().filter(|it| zones.contains(&zone_of(it))).collect();
+            self.input.candidates().into_iter().filter(|it| zones.contains(&zone_of(it))).collect();
         let [above, below] = [self.fuller_node, self.target]
-            .map(|it| self.usage[&it].bytes.abs_diff(self.ideal(it, &peers)));
+            .map(|it| self.usage[&it].bytes.abs_diff(self.balanced_bytes(it, &peers)));
         above.min(below).clamp(self.bytes / 4, self.bytes / 2)
     }
 }

@@ -12,7 +12,6 @@ use crate::{Policy, ShardMap};
 /// No change fills a node beyond this share of its memory.
 pub(super) const FULL_PERCENT: u64 = 90;
 
-/// A node's memory limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Capacity {
     /// The size at which the node may reject writes, even after evicting everything that the policy allows.
@@ -23,11 +22,11 @@ pub(super) struct Capacity {
 
 /// A fraction of a node's [`Capacity::soft_limit`], in units of 2^-64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ratio(pub(super) u128);
+pub(super) struct Utilization(pub(super) u128);
 
 /// The sizes, capacities and node health that a map change must respect, but that the map does not contain.
 #[derive(Debug)]
-pub(super) struct Facts {
+pub(super) struct Stats {
     pub(super) sizes: SizeEstimates,
     /// The limits of the nodes that have reported, or that declared their memory when they joined.
     pub(super) capacities: BTreeMap<NodeId, Capacity>,
@@ -41,13 +40,13 @@ pub(super) struct Facts {
 impl Capacity {
     pub(super) fn new(state: &NodeState, evictable: &EvictionEstimate) -> Self {
         let whole = state.memory.min(if state.maxmemory == 0 { u64::MAX } else { state.maxmemory });
-        let beside = if state.evicts { evictable.minimum(whole / 100 * FULL_PERCENT) } else { 0 };
+        let beside = if state.evicts { evictable.min_bytes(whole / 100 * FULL_PERCENT) } else { 0 };
         let bytes_max = whole.saturating_add((beside / FULL_PERCENT).saturating_mul(100));
         Self { bytes_max: bytes_max.min(state.memory), soft_limit: whole.max(1) }
     }
 }
 
-impl Ratio {
+impl Utilization {
     /// The utilization up to which slots stay together and no data is moved to balance memory.
     pub(super) const HALF: Self = Self(1 << 63);
 
@@ -59,17 +58,17 @@ impl Ratio {
     }
 
     /// Returns this fraction of `whole` bytes, rounded.
-    pub(super) fn bytes(self, whole: u64) -> u64 {
+    pub(super) fn bytes_of(self, whole: u64) -> u64 {
         let bytes = self.0.saturating_mul(whole.into()).saturating_add(1 << 63) >> 64;
         u64::try_from(bytes).expect("128 bits less 64")
     }
 
     pub(super) fn percent(self) -> u64 {
-        self.bytes(100)
+        self.bytes_of(100)
     }
 }
 
-impl Facts {
+impl Stats {
     /// Returns a node's limits. A node that has never reported is assumed to be as small as the smallest known node.
     pub(super) fn capacity(&self, node: NodeId) -> Capacity {
         let known = self.capacities.get(&node).or_else(|| self.capacities.values().min());
@@ -82,8 +81,8 @@ impl Facts {
         policy.hosts(map).into_iter().filter(is_there).collect()
     }
 
-    pub(super) fn usage(&self, node: NodeId, bytes: u64) -> Ratio {
-        Ratio::from_ratio(bytes, self.capacity(node).soft_limit.into())
+    pub(super) fn utilization(&self, node: NodeId, bytes: u64) -> Utilization {
+        Utilization::from_ratio(bytes, self.capacity(node).soft_limit.into())
     }
 
     /// Returns a node's memory use, including leftover replicas, if the map assigns it `bytes`.

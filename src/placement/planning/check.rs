@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::capacity::{FULL_PERCENT, Facts};
+use super::capacity::{FULL_PERCENT, Stats};
 use super::formatting::mebibytes;
 use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, ShardMap};
@@ -79,7 +79,6 @@ pub enum Violation {
     },
 }
 
-/// The initiator of a shard map change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Initiator {
     /// An automatic step, which never moves slots to a less fault-tolerant group.
@@ -109,7 +108,7 @@ impl Violation {
 
 /// Checks that changing from the latest map of `master` to `after` is safe.
 pub(super) fn check_safety(
-    facts: &Facts,
+    facts: &Stats,
     master: &Master,
     after: &MapDraft,
     author: Initiator,
@@ -118,10 +117,11 @@ pub(super) fn check_safety(
     let is_silent = |group: &GroupInfo| {
         // Nodes without an admin port never report, and must not keep an operator from changing anything.
         let is_down = group.members.iter().all(|node| facts.down.contains(node));
-        facts.sizes.unknown.contains(&group.id) && (is_down || author == Initiator::Cluster)
-            || facts.sizes.loading.contains(&group.id)
+        facts.sizes.unreported_groups.contains(&group.id)
+            && (is_down || author == Initiator::Cluster)
+            || facts.sizes.loading_groups.contains(&group.id)
     };
-    let handovers = handovers(before, &after.map);
+    let handovers = owner_pairs(before, &after.map);
     if let Some((old, _)) = handovers.iter().find(|it| has_new_members(it) && is_silent(it.0)) {
         return Err(Violation::UnknownSize(old.id));
     }
@@ -129,7 +129,7 @@ pub(super) fn check_safety(
         return Err(Violation::NoMajority(new.id));
     }
     for group in non_lane_groups(&after.map) {
-        let former = members(before, group.id);
+        let former = group_members(before, group.id);
         let is_new = |node: &&NodeId| group.members.contains(node) && !former.contains(node);
         if let Some(&node) = after.policy.away.iter().find(is_new) {
             return Err(Violation::InMaintenance { node, group: group.id });
@@ -146,7 +146,7 @@ pub(super) fn check_safety(
 
 /// Whether any node would receive slots that it does not hold yet.
 pub(super) fn copies_slots(before: &ShardMap, after: &ShardMap) -> bool {
-    handovers(before, after).iter().any(has_new_members)
+    owner_pairs(before, after).iter().any(has_new_members)
 }
 
 /// Returns the meta group and the data groups, without additional lanes.
@@ -155,12 +155,15 @@ pub(super) fn non_lane_groups(map: &ShardMap) -> impl Iterator<Item = &GroupInfo
 }
 
 /// Returns the members of `group`, or an empty slice if it is not in the map.
-pub(super) fn members(map: &ShardMap, group: GroupId) -> &[NodeId] {
+pub(super) fn group_members(map: &ShardMap, group: GroupId) -> &[NodeId] {
     map.group(group).map_or(&[], |info| &info.members)
 }
 
 /// Returns the distinct pairs of a slot's old and new owner, which may be the same group.
-fn handovers<'a>(before: &'a ShardMap, after: &'a ShardMap) -> Vec<(&'a GroupInfo, &'a GroupInfo)> {
+fn owner_pairs<'a>(
+    before: &'a ShardMap,
+    after: &'a ShardMap,
+) -> Vec<(&'a GroupInfo, &'a GroupInfo)> {
     let mut owners: Vec<_> = before.owners().iter().zip(after.owners()).collect();
     owners.dedup();
     let pairs = owners.into_iter().collect::<BTreeSet<_>>().into_iter();
@@ -172,12 +175,12 @@ fn has_new_members((old, new): &(&GroupInfo, &GroupInfo)) -> bool {
 }
 
 /// Checks each node's peak memory. A new replica is copied whole before it sheds slots or other replicas leave.
-fn check_memory(facts: &Facts, before: &ShardMap, after: &ShardMap) -> Result<(), Violation> {
+fn check_memory(facts: &Stats, before: &ShardMap, after: &ShardMap) -> Result<(), Violation> {
     let [old, new] = [before, after].map(|map| facts.sizes.by_group(map));
     let mut held = BTreeMap::<NodeId, (u64, u64)>::new();
     for group in non_lane_groups(after) {
         let [was, is] = [&old, &new].map(|it| it.get(&group.id).copied().unwrap_or(0));
-        let former = members(before, group.id);
+        let former = group_members(before, group.id);
         for &node in former {
             let (now, peak) = held.entry(node).or_default();
             *now += was;
@@ -189,8 +192,8 @@ fn check_memory(facts: &Facts, before: &ShardMap, after: &ShardMap) -> Result<()
         }
     }
     let grows = |node: &NodeId| held.get(node).is_some_and(|(now, peak)| peak > now);
-    let mut loading = facts.sizes.loading.iter();
-    if let Some(&group) = loading.find(|&&it| members(before, it).iter().any(grows)) {
+    let mut loading = facts.sizes.loading_groups.iter();
+    if let Some(&group) = loading.find(|&&it| group_members(before, it).iter().any(grows)) {
         return Err(Violation::UnknownSize(group));
     }
     let is_overfull =
@@ -202,7 +205,7 @@ fn check_memory(facts: &Facts, before: &ShardMap, after: &ShardMap) -> Result<()
 }
 
 fn check_fault_tolerance(
-    facts: &Facts,
+    facts: &Stats,
     draft: &MapDraft,
     old: &GroupInfo,
     new: &GroupInfo,

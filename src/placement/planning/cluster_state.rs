@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Micros, NodeId, WallTime};
 
 use super::admission::View;
-use super::capacity::{Facts, Ratio};
+use super::capacity::{Stats, Utilization};
 use super::check::non_lane_groups;
 use super::formatting::{join, join_truncated};
 use super::report::{GroupUsage, NodeState};
@@ -13,7 +13,7 @@ use super::split::with_member_replaced;
 use crate::draft::MapDraft;
 use crate::{Action, Change, Command, GroupInfo, META, Policy, Reason, ShardMap, Step};
 
-/// The maximum seconds before an automatic step may be reversed. Below it, the cooldown is twice the replacement delay.
+/// The cap in seconds on the cooldown before an automatic step may be reversed (twice the node replacement delay).
 const COOLDOWN_MAX_S: u64 = 600;
 
 /// A node receives only one group of at least this size at a time.
@@ -43,17 +43,15 @@ pub(super) struct PlanInput<'a> {
     pub(super) now: WallTime,
     /// Seconds since this leader received its first report.
     pub(super) observed_s: u64,
-    /// The health of every node in the map.
     pub(super) health: BTreeMap<NodeId, Health<'a>>,
     /// The nodes that are rejected because they connect with a new data directory.
     pub(super) rejected_nodes: BTreeSet<NodeId>,
     /// The usage of each group whose leader reports.
-    pub(super) usage: BTreeMap<GroupId, &'a GroupUsage>,
-    pub(super) facts: &'a Facts,
+    pub(super) group_usage: BTreeMap<GroupId, &'a GroupUsage>,
+    pub(super) facts: &'a Stats,
     /// The bytes of one replica of each group.
-    pub(super) sizes: BTreeMap<GroupId, u64>,
-    /// The slot count of each group that owns slots.
-    pub(super) slots: BTreeMap<GroupId, u16>,
+    pub(super) group_bytes: BTreeMap<GroupId, u64>,
+    pub(super) slot_counts: BTreeMap<GroupId, u16>,
 }
 
 /// A candidate for the next automatic step.
@@ -84,13 +82,12 @@ pub(super) struct Footprint {
     replicas: u64,
 }
 
-/// Replicas that move in one step, and what the nodes hold afterwards.
+/// The replica moves of one automatic step, and the resulting amount of data on each node.
 pub(super) struct MoveBatch<'a> {
-    cluster: &'a PlanInput<'a>,
+    plan_input: &'a PlanInput<'a>,
     footprints: BTreeMap<NodeId, Footprint>,
     /// Nodes that are receiving a large group.
     busy_nodes: BTreeSet<NodeId>,
-    /// The IDs of the groups that this batch already changes.
     changed_groups: BTreeSet<GroupId>,
     pub(super) groups: Vec<(GroupId, Vec<NodeId>)>,
 }
@@ -107,9 +104,9 @@ impl<'a> PlanInput<'a> {
             policy,
             health: self.health.clone(),
             rejected_nodes: self.rejected_nodes.clone(),
-            usage: self.usage.clone(),
-            sizes: self.facts.sizes.by_group(map),
-            slots: map.slot_counts(),
+            group_usage: self.group_usage.clone(),
+            group_bytes: self.facts.sizes.by_group(map),
+            slot_counts: map.slot_counts(),
             ..*self
         }
     }
@@ -121,9 +118,9 @@ impl<'a> PlanInput<'a> {
 
     /// Whether no slot is migrating, so that each slot's size is counted in exactly one group.
     pub(super) fn slots_are_settled(&self) -> bool {
-        self.slots
+        self.slot_counts
             .keys()
-            .all(|group| self.usage.get(group).is_none_or(|it| it.epoch == self.map.epoch))
+            .all(|group| self.group_usage.get(group).is_none_or(|it| it.epoch == self.map.epoch))
     }
 
     /// Whether a majority of a group's members is not down.
@@ -140,15 +137,14 @@ impl<'a> PlanInput<'a> {
         self.groups().any(|group| group.members.contains(&node))
     }
 
-    /// The nodes that may be given a replica now.
-    pub(super) fn eligible(&self) -> Vec<NodeId> {
+    pub(super) fn candidates(&self) -> Vec<NodeId> {
         self.facts.available_nodes(self.map, self.policy)
     }
 
     pub(super) fn footprint(&self, group: GroupId) -> Footprint {
         Footprint {
-            bytes: self.sizes.get(&group).copied().unwrap_or(0),
-            slots: self.slots.get(&group).copied().unwrap_or(0).into(),
+            bytes: self.group_bytes.get(&group).copied().unwrap_or(0),
+            slots: self.slot_counts.get(&group).copied().unwrap_or(0).into(),
             replicas: (group != META).into(),
         }
     }
@@ -166,11 +162,11 @@ impl<'a> PlanInput<'a> {
     }
 
     /// Returns the node with the highest memory utilization among those that may receive a replica.
-    pub(super) fn fullest_node(&self) -> Option<(Ratio, NodeId)> {
+    pub(super) fn fullest_node(&self) -> Option<(Utilization, NodeId)> {
         let held = self.node_footprints();
-        self.eligible()
+        self.candidates()
             .into_iter()
-            .map(|node| (self.facts.usage(node, held[&node].bytes), node))
+            .map(|node| (self.facts.utilization(node, held[&node].bytes), node))
             .max()
     }
 
@@ -183,21 +179,26 @@ impl<'a> PlanInput<'a> {
     }
 
     /// Returns the automatic steps within the cooldown, newest first. The history preserves them across leader changes.
-    pub(super) fn recent(&self) -> impl Iterator<Item = &'a Change> + use<'a> {
+    pub(super) fn recent_steps(&self) -> impl Iterator<Item = &'a Change> + use<'a> {
         let since = WallTime(self.now.0.saturating_sub(1_000_000 * self.cooldown_s()));
         let changes = self.view.master.history().rev().take_while(move |change| change.at > since);
         changes.filter(|change| matches!(change.reason, Reason::Step(_)))
     }
 
-    /// Returns the entries that `group` had before each recent automatic step.
-    pub(super) fn previous(&self, group: GroupId) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
-        let former = self.recent().flat_map(|change| change.groups.old.iter().chain(&change.meta));
+    /// Returns the members and leader that `group` had before each recent automatic step.
+    pub(super) fn past_layouts(
+        &self,
+        group: GroupId,
+    ) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
+        let former = self
+            .recent_steps()
+            .flat_map(|change| change.groups.old_items.iter().chain(&change.old_meta_group));
         former.filter(move |info| info.id == group)
     }
 
     /// Returns the slot ranges that recently left `group`, and so must not move back yet.
     pub(super) fn recently_moved_from(&self, group: Option<GroupId>) -> Vec<(u16, u16)> {
-        let ranges = self.recent().flat_map(|change| &change.ranges);
+        let ranges = self.recent_steps().flat_map(|change| &change.ranges);
         ranges.filter(|range| Some(range.2) == group).map(|range| (range.0, range.1)).collect()
     }
 }
@@ -225,7 +226,7 @@ impl<'a> MoveBatch<'a> {
         };
         let busy = situation.groups().filter(is_copied).flat_map(|it| &it.members).copied();
         Self {
-            cluster: situation,
+            plan_input: situation,
             footprints: situation.node_footprints(),
             busy_nodes: busy.collect(),
             changed_groups: BTreeSet::new(),
@@ -234,21 +235,21 @@ impl<'a> MoveBatch<'a> {
     }
 
     /// Ranks how full `node` would be with `group` added. For a group without slots, only the replica count matters.
-    pub(super) fn fullness(&self, node: NodeId, group: Footprint) -> (Ratio, u64, u64) {
+    pub(super) fn fullness(&self, node: NodeId, group: Footprint) -> (Utilization, u64, u64) {
         let Footprint { bytes, slots, replicas } = self.footprints[&node];
-        let share = self.cluster.facts.usage(node, bytes + group.bytes);
-        if group.slots == 0 { (Ratio(0), 0, replicas) } else { (share, slots, replicas) }
+        let share = self.plan_input.facts.utilization(node, bytes + group.bytes);
+        if group.slots == 0 { (Utilization(0), 0, replicas) } else { (share, slots, replicas) }
     }
 
     /// Picks the node in `takers` with enough memory and the fewest group members in its zone; ties go to the emptiest.
-    pub(super) fn target(
+    pub(super) fn pick_target_node(
         &self,
         group: GroupId,
         members: &[NodeId],
         from: NodeId,
         takers: &[NodeId],
     ) -> Option<NodeId> {
-        let (situation, weight) = (self.cluster, self.cluster.footprint(group));
+        let (situation, weight) = (self.plan_input, self.plan_input.footprint(group));
         let has_room = |node: &NodeId| {
             weight.bytes == 0
                 || situation.facts.fits(*node, self.footprints[node].bytes + weight.bytes)
@@ -267,7 +268,7 @@ impl<'a> MoveBatch<'a> {
         from: NodeId,
         to: NodeId,
     ) -> bool {
-        let weight = self.cluster.footprint(group);
+        let weight = self.plan_input.footprint(group);
         if weight.bytes >= LARGE_GROUP_BYTES && !self.busy_nodes.insert(to) {
             return false;
         }
@@ -286,7 +287,7 @@ impl<'a> MoveBatch<'a> {
     /// Describes the new replicas, such as `g1 on n5, g4 on n2`.
     pub(super) fn describe(&self) -> String {
         let place = |(group, members): &(GroupId, Vec<NodeId>)| {
-            let old = self.cluster.map.group(*group).map_or(&[][..], |it| &it.members);
+            let old = self.plan_input.map.group(*group).map_or(&[][..], |it| &it.members);
             format!("{group} on {}", join(members.iter().filter(|it| !old.contains(it))))
         };
         join_truncated(self.groups.iter().map(place), ", ")

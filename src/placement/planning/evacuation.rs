@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::capacity::Facts;
+use super::capacity::Stats;
 use super::check::non_lane_groups;
 use super::split::{GroupSplit, with_member_replaced};
 use crate::draft::MapDraft;
@@ -18,7 +18,7 @@ use crate::{Action, Command, GroupInfo, Policy, ShardMap, Step};
 const SIMULATED_STEPS_MAX: usize = 256;
 
 /// Returns the replicas that are still on draining nodes, largest first.
-pub(super) fn pending<'a>(facts: &Facts, map: &'a ShardMap) -> Vec<(&'a GroupInfo, NodeId)> {
+pub(super) fn to_drain<'a>(facts: &Stats, map: &'a ShardMap) -> Vec<(&'a GroupInfo, NodeId)> {
     let drained = |group: &'a GroupInfo| {
         group.members.iter().filter(|it| map.draining.contains(it)).map(move |&node| (group, node))
     };
@@ -33,36 +33,37 @@ pub(super) fn pending<'a>(facts: &Facts, map: &'a ShardMap) -> Vec<(&'a GroupInf
 /// The group sizes and the nodes' free memory under one map. Computed once for all replicas of a node, because that
 /// takes a pass over all slots and groups.
 pub(super) struct Evacuation<'a> {
-    facts: &'a Facts,
+    facts: &'a Stats,
     map: &'a ShardMap,
     policy: &'a Policy,
-    sizes: BTreeMap<GroupId, u64>,
+    group_bytes: BTreeMap<GroupId, u64>,
     /// The free bytes of each node that may receive a replica.
     free_bytes: BTreeMap<NodeId, u64>,
 }
 
 impl<'a> Evacuation<'a> {
-    pub(super) fn new(facts: &'a Facts, map: &'a ShardMap, policy: &'a Policy) -> Self {
-        let sizes = facts.sizes.by_group(map);
-        let held = bytes_by_node(map, &sizes);
+    pub(super) fn new(facts: &'a Stats, map: &'a ShardMap, policy: &'a Policy) -> Self {
+        let group_bytes = facts.sizes.by_group(map);
+        let held = bytes_by_node(map, &group_bytes);
         let room =
             |node| facts.free_bytes(node, held.get(&node).copied().unwrap_or(0)).unwrap_or(0);
         let free_bytes =
             facts.available_nodes(map, policy).into_iter().map(|it| (it, room(it))).collect();
-        Self { facts, map, policy, sizes, free_bytes }
+        Self { facts, map, policy, group_bytes, free_bytes }
     }
 
-    /// The next step that takes the replica of `group` off `from`, without leaving the group less spread over zones.
+    /// Returns the next step in moving the replica of `group` off node `from`, without reducing its spread over zones.
     pub(super) fn step(&self, group: &GroupInfo, from: NodeId) -> Option<(String, Action)> {
         let Self { facts, map, policy, .. } = *self;
-        let bytes = self.sizes.get(&group.id).copied().unwrap_or(0);
+        let bytes = self.group_bytes.get(&group.id).copied().unwrap_or(0);
         let mut takers: Vec<_> = self.free_bytes.keys().copied().collect();
         takers.retain(|&to| policy.may_replace(&group.members, from, to));
         let room = |node: NodeId| self.free_bytes[&node];
         let to = takers.iter().copied().max_by_key(|&node| room(node))?;
         let members = with_member_replaced(&group.members, from, to);
         if bytes <= room(to) {
-            let action = Action::Place { groups: vec![(group.id, members)], lost: Vec::new() };
+            let action =
+                Action::Place { groups: vec![(group.id, members)], lost_nodes: Vec::new() };
             return Some((format!("put {} on {to}", group.id), action));
         }
         // Each destination gets a share proportional to its free memory, so none ends up much fuller than the others.
@@ -78,11 +79,11 @@ impl<'a> Evacuation<'a> {
 }
 
 /// Whether evacuation steps would empty all draining nodes, assuming that no size changes.
-pub(super) fn would_finish_drain(facts: &Facts, draft: &MapDraft) -> bool {
+pub(super) fn would_finish_drain(facts: &Stats, draft: &MapDraft) -> bool {
     let mut draft = draft.clone();
     draft.policy.is_paused = false;
     for _ in 0..SIMULATED_STEPS_MAX {
-        let Some(&(group, from)) = pending(facts, &draft.map).first() else { return true };
+        let Some(&(group, from)) = to_drain(facts, &draft.map).first() else { return true };
         let Some((reason, action)) =
             Evacuation::new(facts, &draft.map, &draft.policy).step(group, from)
         else {

@@ -16,7 +16,7 @@ pub(super) struct EvictionEstimate(Vec<GroupBytes>);
 /// The bytes of one group, by whether the policy may evict them.
 #[derive(Clone, Copy, Debug)]
 struct GroupBytes {
-    fixed: u64,
+    unevictable: u64,
     evictable: u64,
 }
 
@@ -25,33 +25,34 @@ impl EvictionEstimate {
     pub(super) fn from_reports(states: &[&NodeState]) -> Self {
         let (mut presumed, mut said) = (BTreeMap::new(), BTreeMap::new());
         for state in states.iter().filter(|it| it.evicts) {
-            let fixed: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
+            let unevictable: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
             for &(group, bytes) in state.loaded_replicas() {
-                match fixed.get(&group) {
-                    Some(&fixed) => said.insert(
+                match unevictable.get(&group) {
+                    Some(&unevictable) => said.insert(
                         group,
-                        GroupBytes { fixed, evictable: bytes.saturating_sub(fixed) },
+                        GroupBytes { unevictable, evictable: bytes.saturating_sub(unevictable) },
                     ),
-                    None => presumed.insert(group, GroupBytes { fixed: bytes, evictable: 0 }),
+                    None => presumed.insert(group, GroupBytes { unevictable: bytes, evictable: 0 }),
                 };
             }
         }
         presumed.extend(said);
         let mut groups: Vec<GroupBytes> =
-            presumed.into_values().filter(|it| it.fixed > 0).collect();
-        groups.sort_by_key(|it| (u128::from(it.evictable) << 64) / u128::from(it.fixed));
+            presumed.into_values().filter(|it| it.unevictable > 0).collect();
+        groups.sort_by_key(|it| (u128::from(it.evictable) << 64) / u128::from(it.unevictable));
         Self(groups)
     }
 
     /// Returns the minimum evictable bytes on a node with `kept` unevictable bytes; `u64::MAX` if all such data fits.
-    pub(super) fn minimum(&self, mut kept: u64) -> u64 {
+    pub(super) fn min_bytes(&self, mut kept: u64) -> u64 {
         let mut sum = 0;
         for group in &self.0 {
-            if kept < group.fixed {
-                let part = u128::from(group.evictable) * u128::from(kept) / u128::from(group.fixed);
+            if kept < group.unevictable {
+                let part =
+                    u128::from(group.evictable) * u128::from(kept) / u128::from(group.unevictable);
                 return sum + u64::try_from(part).expect("a part of the group's bytes");
             }
-            (kept, sum) = (kept - group.fixed, sum + group.evictable);
+            (kept, sum) = (kept - group.unevictable, sum + group.evictable);
         }
         u64::MAX
     }

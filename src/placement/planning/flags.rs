@@ -1,6 +1,6 @@
 //! Derives policy changes from the nodes' command-line flags and zones.
 
-use super::admission::{adjust, admit_step};
+use super::admission::{adjust_command, admit_step};
 use super::check::Initiator;
 use super::cluster_state::{Health, PlanInput};
 use crate::{Command, Overrides, PolicyChange};
@@ -19,7 +19,7 @@ fn new_flags(situation: &PlanInput<'_>) -> Overrides {
 }
 
 /// Explains why `--replicas` has no effect yet. All nodes must be up, since members are chosen regardless of health.
-pub(super) fn flag_blocker(situation: &PlanInput<'_>) -> Option<String> {
+pub(super) fn wait_reason(situation: &PlanInput<'_>) -> Option<String> {
     let replicas = new_flags(situation).replicas?;
     let hosts = situation.policy.hosts(situation.map);
     let up = hosts.iter().filter(|&&node| situation.downtime_s(node).is_none()).count();
@@ -42,7 +42,7 @@ pub(super) fn flag_blocker(situation: &PlanInput<'_>) -> Option<String> {
 /// Returns the command that applies the nodes' changed flags and zones to the policy, if any changed.
 pub(super) fn policy_change(situation: &PlanInput<'_>) -> Option<Command> {
     let mut settings = new_flags(situation);
-    settings.replicas.take_if(|_| flag_blocker(situation).is_some());
+    settings.replicas.take_if(|_| wait_reason(situation).is_some());
     let zones = situation.health.iter().filter_map(|(&node, health)| {
         let Health::Up(_, state) = health else { return None };
         let known = situation.policy.zones.get(&node).map_or("", String::as_str);
@@ -51,5 +51,5 @@ pub(super) fn policy_change(situation: &PlanInput<'_>) -> Option<Command> {
     let change = PolicyChange { settings, zones: zones.collect(), ..PolicyChange::default() };
     let change = Some(change).filter(|it| *it != PolicyChange::default())?;
     let command = Command::SetPolicy(PolicyChange { is_from_flags: true, ..change });
-    Some(adjust(situation.facts, situation.view, command, Initiator::Cluster).command)
+    Some(adjust_command(situation.facts, situation.view, command, Initiator::Cluster).command)
 }

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 
-/// The maximum number of list items shown in a message.
 const SHOWN_ITEMS_MAX: usize = 6;
 
 /// Formats items as a comma-separated list, such as `n1,n2`.

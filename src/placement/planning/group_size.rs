@@ -40,7 +40,7 @@ fn size_limit(situation: &PlanInput<'_>) -> Option<u64> {
         Health::Up(_, state) => state.group_bytes_max,
         _ => None,
     });
-    named.min().or_else(|| (situation.slots.len() > 1).then_some(DEFAULT_BYTES_MAX))
+    named.min().or_else(|| (situation.slot_counts.len() > 1).then_some(DEFAULT_BYTES_MAX))
 }
 
 fn split_group(
@@ -62,7 +62,7 @@ fn split_group(
     let loads = bytes_by_core(situation, &members);
     let load = |id| members.iter().map(|&it| loads.get(&home_core(situation, id, it))).max();
     let idle = split.candidate_groups().filter(|it| {
-        !situation.slots.contains_key(&it.id)
+        !situation.slot_counts.contains_key(&it.id)
             && it.members.len() == members.len()
             && situation.has_majority(it)
     });
@@ -74,7 +74,7 @@ fn split_group(
         )),
         Some(idle) => Some((
             format!("put the idle {} on {place}", idle.id),
-            Action::Place { groups: vec![(idle.id, members)], lost: Vec::new() },
+            Action::Place { groups: vec![(idle.id, members)], lost_nodes: Vec::new() },
         )),
         None if map.groups.len() + map.lanes.len() >= GROUPS_MAX || map.has_lanes(from) => None,
         None => Some((
@@ -87,7 +87,7 @@ fn split_group(
 /// Returns the bytes stored on each core of `nodes` that runs a slot-owning group.
 fn bytes_by_core(situation: &PlanInput<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, CoreId), u64> {
     let mut loads = BTreeMap::new();
-    for group in situation.groups().filter(|it| situation.slots.contains_key(&it.id)) {
+    for group in situation.groups().filter(|it| situation.slot_counts.contains_key(&it.id)) {
         for &node in group.members.iter().filter(|it| nodes.contains(it)) {
             *loads.entry(home_core(situation, group.id, node)).or_default() +=
                 situation.footprint(group.id).bytes;

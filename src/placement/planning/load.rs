@@ -15,15 +15,15 @@ const RATE_DROP_MIN: u64 = 500;
 
 /// The core utilization that a node must reach before its hot slots are moved.
 const BUSY_CORE_PERCENT: u64 = 50;
-/// Hot slots that move may hold at most their group's bytes divided by this.
-const MOVED_BYTES_DIVISOR: u64 = 8;
+/// Limits the total size of the hot slots moved in one step to their group's size divided by this number.
+const HOT_SLOT_BYTES_DIVISOR: u64 = 8;
 
 /// How long a load imbalance must persist. It is longer than for memory, because load fluctuates more.
 const LOAD_STEP_DELAY: Micros = Micros::from_secs(30);
 
 /// The commands per second of the groups that each node is the preferred leader of.
 struct LeaderLoads<'a> {
-    cluster: &'a PlanInput<'a>,
+    plan_input: &'a PlanInput<'a>,
     rate_by_node: BTreeMap<NodeId, u64>,
     busiest_node: NodeId,
 }
@@ -31,7 +31,7 @@ struct LeaderLoads<'a> {
 /// Proposes a step that clearly reduces the busiest node's load, if there is one.
 pub(super) fn balance_load(situation: &PlanInput<'_>) -> Option<Proposal> {
     let mut rate_by_node: BTreeMap<_, _> =
-        situation.eligible().into_iter().map(|node| (node, 0)).collect();
+        situation.candidates().into_iter().map(|node| (node, 0)).collect();
     for group in &situation.map.groups {
         rate_by_node
             .entry(group.preferred_leader)
@@ -39,16 +39,16 @@ pub(super) fn balance_load(situation: &PlanInput<'_>) -> Option<Proposal> {
     }
     let (&busiest, &most) = rate_by_node.iter().max_by_key(|(_, sum)| **sum)?;
     let is_led =
-        |it: &&GroupInfo| it.preferred_leader == busiest && !situation.policy.is_exempt(it.id);
+        |it: &&GroupInfo| it.preferred_leader == busiest && !situation.policy.is_fixed(it.id);
     let groups: Vec<_> = situation.map.groups.iter().filter(is_led).collect();
-    let loads = LeaderLoads { cluster: situation, rate_by_node, busiest_node: busiest };
+    let loads = LeaderLoads { plan_input: situation, rate_by_node, busiest_node: busiest };
     let (what, action) = loads.change_leader(&groups).or_else(|| loads.move_hot_slots(&groups))?;
     let reason = format!("{busiest} leads {most} commands a second: {what}");
     Some(Proposal { reason, action, delay: LOAD_STEP_DELAY })
 }
 
 fn load_rate(situation: &PlanInput<'_>, group: &GroupInfo) -> u64 {
-    situation.usage.get(&group.id).map_or(0, |usage| usage.commands())
+    situation.group_usage.get(&group.id).map_or(0, |usage| usage.command_rate())
 }
 
 impl LeaderLoads<'_> {
@@ -60,24 +60,27 @@ impl LeaderLoads<'_> {
     }
 
     fn change_leader(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
-        let situation = self.cluster;
+        let situation = self.plan_input;
         let choices =
             groups.iter().filter(|it| !situation.map.has_lanes(it.id)).flat_map(|&group| {
-                let has_led =
-                    move |node| situation.previous(group.id).any(|it| it.preferred_leader == node);
-                situation.policy.electable(&group.members).into_iter().filter_map(move |to| {
-                    let gain = self
-                        .peak_reduction(load_rate(situation, group), to)
-                        .filter(|_| !has_led(to))?;
-                    Some((gain, group.id, to))
-                })
+                let has_led = move |node| {
+                    situation.past_layouts(group.id).any(|it| it.preferred_leader == node)
+                };
+                situation.policy.electable_members(&group.members).into_iter().filter_map(
+                    move |to| {
+                        let gain = self
+                            .peak_reduction(load_rate(situation, group), to)
+                            .filter(|_| !has_led(to))?;
+                        Some((gain, group.id, to))
+                    },
+                )
             });
         let (_, group, to) = choices.max()?;
         Some((format!("have {to} lead {group}"), Action::SetLeader(group, to)))
     }
 
     fn move_hot_slots(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
-        let situation = self.cluster;
+        let situation = self.plan_input;
         let Health::Up(_, state) = situation.health[&self.busiest_node] else { return None };
         let from = groups.iter().max_by_key(|group| load_rate(situation, group))?.id;
         // Move hot slots only to groups that already own slots, because `Forecast` decides whether to use more groups.
@@ -85,18 +88,21 @@ impl LeaderLoads<'_> {
             split::may_move_slots(situation.map, situation.policy, group)
                 && !situation.map.has_lanes(group)
         };
-        let may_take = |it: &&GroupInfo| situation.slots.contains_key(&it.id) && may_shift(it.id);
+        let may_take =
+            |it: &&GroupInfo| situation.slot_counts.contains_key(&it.id) && may_shift(it.id);
         let owners = situation.map.groups.iter().filter(may_take);
         let (least, to) = owners
             .filter_map(|it| Some((self.rate_by_node.get(&it.preferred_leader)?, it)))
             .min_by_key(|it| it.0)?;
-        let (mut parts, given) =
-            (situation.usage.get(&from)?.parts.clone(), situation.recently_moved_from(Some(to.id)));
+        let (mut parts, given) = (
+            situation.group_usage.get(&from)?.parts.clone(),
+            situation.recently_moved_from(Some(to.id)),
+        );
         parts.retain(|part| given.iter().all(|it| it.1 < part.run.0 || part.run.1 < it.0));
         parts.sort_by_key(|part| Reverse(part.commands));
         let (wanted, allowed) = (
             (self.rate_by_node[&self.busiest_node] - least) / 2,
-            situation.footprint(from).bytes / MOVED_BYTES_DIVISOR,
+            situation.footprint(from).bytes / HOT_SLOT_BYTES_DIVISOR,
         );
         let (mut moved, mut bytes) = (0, 0);
         parts.retain(|part| {

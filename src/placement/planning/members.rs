@@ -22,7 +22,7 @@ enum MismatchCause {
 }
 
 /// Describes the membership differences, with one sentence for each node and cause.
-pub(super) fn differences(map: &ShardMap, health: &BTreeMap<NodeId, Health<'_>>) -> Vec<String> {
+pub(super) fn mismatches(map: &ShardMap, health: &BTreeMap<NodeId, Health<'_>>) -> Vec<String> {
     let states: Vec<(NodeId, &NodeState)> = health
         .iter()
         .filter_map(
@@ -40,11 +40,11 @@ pub(super) fn differences(map: &ShardMap, health: &BTreeMap<NodeId, Health<'_>>)
         }
     }
     let lines = found.into_iter().map(|((node, it), groups)| it.describe(node, &join(groups)));
-    lines.chain(health.keys().filter_map(|&node| dispute(&states, node))).collect()
+    lines.chain(health.keys().filter_map(|&node| disk_warning(&states, node))).collect()
 }
 
-/// Reports when only a minority of peers reject the disk of `node`, as when they first saw it with a blank disk.
-fn dispute(states: &[(NodeId, &NodeState)], node: NodeId) -> Option<String> {
+/// Returns a warning if only a minority of peers reject the disk of `node`, e.g. after first seeing it with a blank one.
+fn disk_warning(states: &[(NodeId, &NodeState)], node: NodeId) -> Option<String> {
     let misses = |state: &NodeState| state.down.iter().any(|it| it.0 == node);
     let others = states.iter().filter(|it| it.0 != node);
     let refusers = others.clone().filter(|it| it.1.refused.contains(&node) && misses(it.1));
@@ -99,25 +99,25 @@ mod tests {
     use super::*;
     use crate::gathering::tests::node;
 
-    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    fn node_ids(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// The differences in a cluster of three nodes that hold g1, where n1 reports `state` and n3 is down if `is_down`.
-    fn differences_for(state: &NodeState, is_down: bool) -> Vec<String> {
+    /// Returns the membership mismatches of g1 on three nodes, where n1 reports `state` and n3 is down if `is_down`.
+    fn mismatches_for(state: &NodeState, is_down: bool) -> Vec<String> {
         let (map, silent) =
             (ShardMap::initial((1..=3).map(node).collect(), 1).unwrap(), NodeState::default());
         let third = if is_down { Health::Down(9) } else { Health::Up(9, &silent) };
         let health = [Health::Up(9, state), Health::Up(9, &silent), third];
-        differences(&map, &nodes(&[1, 2, 3]).into_iter().zip(health).collect())
+        mismatches(&map, &node_ids(&[1, 2, 3]).into_iter().zip(health).collect())
     }
 
     #[test]
     fn each_difference_from_the_map_is_named_with_its_cause() {
         let said = |voters, learners, uncounted, is_down| {
-            let [voters, learners, uncounted] = [voters, learners, uncounted].map(nodes);
+            let [voters, learners, uncounted] = [voters, learners, uncounted].map(node_ids);
             let deviations = vec![Mismatch { group: GroupId(1), voters, learners, uncounted }];
-            differences_for(&NodeState { deviations, ..NodeState::default() }, is_down).join("; ")
+            mismatches_for(&NodeState { deviations, ..NodeState::default() }, is_down).join("; ")
         };
         let lacks = "n3 does not vote in g1, where the map names it";
         assert_eq!(said(&[1, 2], &[3], &[], false), format!("{lacks}: it is catching up"));
@@ -137,7 +137,9 @@ mod tests {
         let (n2, content) = (NodeId(2), NodeState::default());
         let refuses = NodeState { refused: vec![n2], down: vec![(n2, 9)], ..NodeState::default() };
         let states = |third| [(NodeId(1), &refuses), (NodeId(3), third), (NodeId(4), &content)];
-        assert!(dispute(&states(&content), n2).is_some_and(|it| it.contains("but not by n1;")));
-        assert_eq!(dispute(&states(&refuses), n2), None, "its disk is the new one");
+        assert!(
+            disk_warning(&states(&content), n2).is_some_and(|it| it.contains("but not by n1;"))
+        );
+        assert_eq!(disk_warning(&states(&refuses), n2), None, "its disk is the new one");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sunstar_base::{Micros, NodeId};
 
 use super::admission::admit_step;
-use super::capacity::Ratio;
+use super::capacity::Utilization;
 use super::cluster_state::{Health, PlanInput, Proposal};
 use super::formatting::join;
 use super::{bytes, group_size, load, members, repair, zones};
@@ -17,16 +17,16 @@ const STABLE_UPTIME_S: u64 = 4;
 /// The next automatic step, the nodes to readmit, and the reasons why other work is blocked.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
-    pub(super) next_step: Option<Checked>,
+    pub(super) next_step: Option<CheckedStep>,
     /// See [`Tasks::readmit`](crate::Tasks::readmit).
-    pub(super) readmit: Vec<NodeId>,
+    pub(super) nodes_to_readmit: Vec<NodeId>,
     /// See [`PlanStatus::waits`](super::PlanStatus::waits).
-    pub(super) waits: Vec<String>,
+    pub(super) wait_reasons: Vec<String>,
 }
 
 /// An automatic step that has passed the safety check.
 #[derive(Clone, Debug)]
-pub(super) struct Checked {
+pub(super) struct CheckedStep {
     pub(super) command: Command,
     /// See [`Proposal::delay`].
     pub(super) delay: Micros,
@@ -35,7 +35,7 @@ pub(super) struct Checked {
 /// A function that proposes a step, and appends the reasons why other steps are blocked.
 type StepFinder = fn(&PlanInput<'_>, &mut Vec<String>) -> Option<Proposal>;
 
-impl Checked {
+impl CheckedStep {
     pub(super) fn description(&self) -> Option<String> {
         if let Command::Take(Step { reason, .. }) = self.command.base() {
             Some(reason.clone())
@@ -49,12 +49,12 @@ impl Plan {
     pub(super) fn compute(situation: &PlanInput<'_>) -> Self {
         if let Some(doubt) = reason_to_pause(situation) {
             return Self {
-                waits: vec![format!("no step is taken while {doubt}")],
+                wait_reasons: vec![format!("no step is taken while {doubt}")],
                 ..Self::default()
             };
         }
         let mut waits = Vec::new();
-        let readmit = repair::readmissions(situation, &mut waits);
+        let nodes_to_readmit = repair::nodes_to_readmit(situation, &mut waits);
         let is_down = |&node: &NodeId| situation.downtime_s(node).is_some();
         let is_whole = !situation.groups().flat_map(|group| &group.members).any(is_down);
         // While any replica is down, only repairs and drains run.
@@ -62,21 +62,23 @@ impl Plan {
             &[
                 repair::repair,
                 repair::drain,
-                repair::mark_lost,
+                repair::mark_lost_nodes,
                 repair::reinstate,
-                repair::add_missing,
+                repair::add_replicas,
                 zones::spread,
                 zones::move_leaders,
             ]
         } else {
-            &[repair::repair, repair::drain, repair::mark_lost]
+            &[repair::repair, repair::drain, repair::mark_lost_nodes]
         };
         let next_step = concerns
             .iter()
-            .find_map(|concern| validate(situation, &concern(situation, &mut waits)?, &mut waits))
+            .find_map(|concern| {
+                validate_proposal(situation, &concern(situation, &mut waits)?, &mut waits)
+            })
             .or_else(|| balance(situation, is_whole, &mut waits));
-        waits.extend(members::differences(situation.map, &situation.health));
-        Self { next_step, readmit, waits }
+        waits.extend(members::mismatches(situation.map, &situation.health));
+        Self { next_step, nodes_to_readmit, wait_reasons: waits }
     }
 }
 
@@ -102,13 +104,13 @@ fn reason_to_pause(situation: &PlanInput<'_>) -> Option<String> {
     }
 }
 
-fn validate(
+fn validate_proposal(
     situation: &PlanInput<'_>,
     step: &Proposal,
     waits: &mut Vec<String>,
-) -> Option<Checked> {
+) -> Option<CheckedStep> {
     match admit_step(situation.facts, situation.view, step.to_command(situation.map)) {
-        Ok(command) => Some(Checked { command, delay: step.delay }),
+        Ok(command) => Some(CheckedStep { command, delay: step.delay }),
         Err(objection) => {
             waits.push(format!("{}; but {objection}", step.reason));
             None
@@ -118,11 +120,16 @@ fn validate(
 
 /// Balances memory, splits large groups, and then balances load. Without `--balance`, slots are still spread over more
 /// groups under memory pressure.
-fn balance(situation: &PlanInput<'_>, is_whole: bool, waits: &mut Vec<String>) -> Option<Checked> {
+fn balance(
+    situation: &PlanInput<'_>,
+    is_whole: bool,
+    waits: &mut Vec<String>,
+) -> Option<CheckedStep> {
     let balances = situation.policy.balances;
     // A nearly full node is about to reject writes, so balancing then waits only for accurate sizes.
-    let is_pressing = situation.fullest_node()?.0 > Ratio::CRITICAL;
-    let is_idle = |group: &GroupInfo| group.id != META && !situation.slots.contains_key(&group.id);
+    let is_pressing = situation.fullest_node()?.0 > Utilization::CRITICAL;
+    let is_idle =
+        |group: &GroupInfo| group.id != META && !situation.slot_counts.contains_key(&group.id);
     let is_hurt = |group: &GroupInfo| {
         situation.facts.quorumless.contains(&group.id)
             || group.members.iter().any(|&node| situation.downtime_s(node).is_some())
@@ -135,13 +142,13 @@ fn balance(situation: &PlanInput<'_>, is_whole: bool, waits: &mut Vec<String>) -
     let is_steady =
         |node: &NodeId| matches!(situation.health[node], Health::Up(up_s, _) if up_s >= steady_s);
     let unsteady: Vec<_> =
-        situation.eligible().into_iter().filter(|node| !is_steady(node)).collect();
+        situation.candidates().into_iter().filter(|node| !is_steady(node)).collect();
     let rests = |group: &&GroupInfo| {
         let is_current =
-            situation.usage.get(&group.id).is_some_and(|it| it.epoch == situation.map.epoch);
+            situation.group_usage.get(&group.id).is_some_and(|it| it.epoch == situation.map.epoch);
         situation.view.settled_groups.contains(&group.id) && (is_current || group.id == META)
             || is_idle(group) && is_hurt(group)
-            || is_pressing && !situation.slots.contains_key(&group.id)
+            || is_pressing && !situation.slot_counts.contains_key(&group.id)
     };
     let moving: Vec<_> = situation.groups().filter(|group| !rests(group)).map(|it| it.id).collect();
     if !unsteady.is_empty() {
@@ -152,10 +159,10 @@ fn balance(situation: &PlanInput<'_>, is_whole: bool, waits: &mut Vec<String>) -
         bytes::balance_memory(situation).or_else(|| group_size::split_largest(situation))
     {
         let all = bytes::batch_steps(situation, &step);
-        let all = all.map(|command| Checked { command, delay: step.delay });
-        return all.or_else(|| validate(situation, &step, waits));
+        let all = all.map(|command| CheckedStep { command, delay: step.delay });
+        return all.or_else(|| validate_proposal(situation, &step, waits));
     } else if balances && is_whole {
-        return validate(situation, &load::balance_load(situation)?, waits);
+        return validate_proposal(situation, &load::balance_load(situation)?, waits);
     }
     None
 }

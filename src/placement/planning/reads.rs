@@ -1,4 +1,4 @@
-//! Adds the reads that followers serve to the commands that their leaders report.
+//! Adds the reads served by followers to the command rates that group leaders report.
 
 use std::collections::BTreeMap;
 

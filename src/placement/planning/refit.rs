@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::capacity::{Facts, Ratio};
-use super::check::{members, non_lane_groups};
+use super::capacity::{Stats, Utilization};
+use super::check::{group_members, non_lane_groups};
 use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, Policy, ShardMap};
 
@@ -22,7 +22,7 @@ struct PendingGroup<'a> {
     members: Vec<NodeId>,
     /// The group's size before and after the command.
     bytes: (u64, u64),
-    /// Whether the group gets its first slots, in which case even its current members may lack memory.
+    /// Whether the command gives the group its first slots. If so, even its current members may lack memory for them.
     gets_first_slots: bool,
     /// Whether the layout keeps slots together, so that the group's data should stay on its nodes if possible.
     is_gathered: bool,
@@ -30,9 +30,9 @@ struct PendingGroup<'a> {
 
 /// The nodes' memory use, given the placements chosen so far.
 struct MemoryUsage<'a> {
-    facts: &'a Facts,
+    facts: &'a Stats,
     policy: &'a Policy,
-    /// The bytes that each node keeps.
+    /// The bytes that stay on each node after the command.
     kept_bytes: BTreeMap<NodeId, u64>,
     /// The bytes of replicas that may leave each node. They occupy memory until the new replicas are copied.
     leaving_bytes: BTreeMap<NodeId, u64>,
@@ -40,21 +40,21 @@ struct MemoryUsage<'a> {
     reused_bytes: BTreeMap<NodeId, u64>,
 }
 
-/// The additional ways in which the chosen members may differ from the command's result.
+/// Options that let size-aware placement deviate further from the members that a command chose by count.
 #[derive(Clone, Copy)]
-pub(super) struct Options {
+pub(super) struct PlacementOptions {
     /// Whether groups that get their first slots may get different members.
     pub(super) moves_empty_groups: bool,
     /// Whether a draining node may keep a replica that fits on no other node, until `evacuation` splits it.
-    pub(super) defers: bool,
+    pub(super) may_defer_drain: bool,
 }
 
 /// Returns a copy of `plain` whose members are chosen by size and node health.
-pub(super) fn improve(
-    facts: &Facts,
+pub(super) fn improve_placement(
+    facts: &Stats,
     master: &Master,
     plain: &MapDraft,
-    freedom: Options,
+    freedom: PlacementOptions,
 ) -> MapDraft {
     let (before, hosts) = (master.latest(), plain.policy.hosts(&plain.map));
     let [old, new] = [before, &plain.map].map(|map| facts.sizes.by_group(map));
@@ -65,8 +65,8 @@ pub(super) fn improve(
     let mut vacancies = Vec::new();
     for group in non_lane_groups(&plain.map) {
         let bytes = |all: &BTreeMap<GroupId, u64>| all.get(&group.id).copied().unwrap_or(0);
-        let is_free = freedom.moves_empty_groups && !plain.policy.is_exempt(group.id);
-        let (owns, old_members) = (owners.contains_key(&group.id), members(before, group.id));
+        let is_free = freedom.moves_empty_groups && !plain.policy.is_fixed(group.id);
+        let (owns, old_members) = (owners.contains_key(&group.id), group_members(before, group.id));
         let mut vacancy = PendingGroup {
             proposed_entry: group,
             old_members,
@@ -92,7 +92,7 @@ pub(super) fn improve(
         let drained = vacancy
             .old_members
             .iter()
-            .filter(|it| freedom.defers && plain.map.draining.contains(it));
+            .filter(|it| freedom.may_defer_drain && plain.map.draining.contains(it));
         let drained: Vec<_> = drained.copied().collect();
         ledger.choose_members(&mut vacancy, &hosts, may_lack, &drained);
         let leader = vacancy.leader(before, &plain.policy, owners.len());
@@ -118,7 +118,9 @@ impl MemoryUsage<'_> {
     ) {
         while vacancy.members.len() < vacancy.proposed_entry.members.len() {
             let free = hosts.iter().filter(|node| !vacancy.members.contains(node));
-            let Some(&best) = free.min_by_key(|&&node| self.cost(vacancy, node)) else { return };
+            let Some(&best) = free.min_by_key(|&&node| self.placement_cost(vacancy, node)) else {
+                return;
+            };
             let crowd = |node| self.policy.in_zone(&vacancy.members, node, node);
             let is_barred = self.is_ineligible(vacancy, best);
             let is_worse = |&from: &NodeId| {
@@ -163,9 +165,9 @@ impl MemoryUsage<'_> {
     }
 
     /// Ranks `node` as a member for the group; lower is better.
-    fn cost(&self, vacancy: &PendingGroup<'_>, node: NodeId) -> impl Ord + use<> {
-        let share = self.facts.usage(node, self.bytes_with_group(vacancy, node));
-        let is_tight = share > Ratio::HALF && vacancy.bytes.1 > 0;
+    fn placement_cost(&self, vacancy: &PendingGroup<'_>, node: NodeId) -> impl Ord + use<> {
+        let share = self.facts.utilization(node, self.bytes_with_group(vacancy, node));
+        let is_tight = share > Utilization::HALF && vacancy.bytes.1 > 0;
         let (is_former, is_chosen) =
             (vacancy.old_members.contains(&node), vacancy.proposed_entry.members.contains(&node));
         (
@@ -189,7 +191,7 @@ impl PendingGroup<'_> {
     /// Chooses the preferred leader. A group with all slots keeps its leader, since clients connected there are fastest.
     fn leader(&self, before: &ShardMap, policy: &Policy, owners: usize) -> NodeId {
         let (chosen, may_lead) =
-            (self.proposed_entry.preferred_leader, policy.electable(&self.members));
+            (self.proposed_entry.preferred_leader, policy.electable_members(&self.members));
         let former = before.group(self.proposed_entry.id).map(|it| it.preferred_leader);
         let keeps = self.is_gathered && owners == 1 || !self.members.contains(&chosen);
         former.filter(|node| keeps && may_lead.contains(node)).unwrap_or(chosen)

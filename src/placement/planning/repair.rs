@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, Micros, NodeId};
 use super::cluster_state::{COPY_DELAY, Health, MoveBatch, PlanInput, Proposal};
 use super::evacuation::{self, Evacuation};
 use super::formatting::join;
-use crate::{Action, GroupInfo, Reason, duration};
+use crate::{Action, GroupInfo, Reason, format_duration};
 
 /// Node failures within this many seconds of each other are assumed to have the same cause.
 pub(super) const CORRELATION_WINDOW_S: u64 = 4;
@@ -18,8 +18,8 @@ pub(super) const CORRELATION_WINDOW_S: u64 = 4;
 /// The factor by which replacement is delayed for nodes that failed together: to an hour, by default.
 const CORRELATED_WAIT_FACTOR: u64 = 12;
 
-/// The cap, in seconds, on how long a returned node must stay up, and a new leader must observe a node as down.
-const OBSERVATION_MAX_S: u64 = 60;
+/// The longest wait in seconds before a returned node is reinstated, or a new leader acts on an overdue down node.
+const HEALTH_OBSERVATION_MAX_S: u64 = 60;
 
 /// The placeholder for the replaced node when a replica is only added.
 const NO_NODE: NodeId = NodeId(0);
@@ -33,8 +33,8 @@ const NO_MAJORITY_REASON: &str =
 
 /// Returns the nodes to readmit with their new data directories.
 ///
-/// An empty directory may be an unmounted volume, so the old directory is awaited as long as a dead node.
-pub(super) fn readmissions(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
+/// An empty directory may be an unmounted volume, so readmission is delayed as long as replacing a dead node.
+pub(super) fn nodes_to_readmit(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
     let after_s = u64::from(situation.policy.replace_after_s);
     let mut nodes = Vec::new();
     for &node in situation.rejected_nodes.iter().filter(|_| after_s > 0) {
@@ -45,7 +45,7 @@ pub(super) fn readmissions(situation: &PlanInput<'_>, waits: &mut Vec<String>) -
         } else if let Some(group) = own.find(|group| !situation.has_majority(group)) {
             format!("{} has no majority without it", group.id)
         } else if down_s < after_s && !situation.policy.lost.contains(&node) {
-            format!("its old one may return for another {}", duration(after_s - down_s))
+            format!("its old one may return for another {}", format_duration(after_s - down_s))
         } else {
             nodes.push(node);
             continue;
@@ -58,19 +58,19 @@ pub(super) fn readmissions(situation: &PlanInput<'_>, waits: &mut Vec<String>) -
 /// A plan for rebuilding the replicas of failed nodes on other nodes.
 struct RebuildPlan<'a> {
     batch: MoveBatch<'a>,
-    /// Whether any replica has a destination, possibly only after the copies in progress.
+    /// Whether at least one replica can be rebuilt on another node, now or after the copies in progress finish.
     can_rebuild: bool,
     /// The next step for a replica that fits on no single node.
     split_step: Option<(String, Action)>,
     /// The groups that cannot be rebuilt, by reason.
-    blocked: BTreeMap<&'static str, BTreeSet<GroupId>>,
+    blocked_groups: BTreeMap<&'static str, BTreeSet<GroupId>>,
 }
 
 impl<'a> RebuildPlan<'a> {
     fn new(situation: &'a PlanInput<'a>, gone: &[NodeId]) -> Self {
-        let (takers, batch) = (situation.eligible(), MoveBatch::new(situation));
+        let (takers, batch) = (situation.candidates(), MoveBatch::new(situation));
         let mut all =
-            Self { batch, can_rebuild: false, split_step: None, blocked: BTreeMap::new() };
+            Self { batch, can_rebuild: false, split_step: None, blocked_groups: BTreeMap::new() };
         let evacuation = LazyCell::new(|| new_evacuation(situation));
         let slots_rest = LazyCell::new(|| situation.slots_are_settled());
         for group in situation.groups() {
@@ -82,10 +82,12 @@ impl<'a> RebuildPlan<'a> {
                     NO_MAJORITY_REASON
                 } else if !situation.has_majority(group) {
                     "it has no majority; start its members, or see `sunstar recover-quorum`"
-                } else if let Some(to) = all.batch.target(group.id, &members, from, &takers) {
+                } else if let Some(to) =
+                    all.batch.pick_target_node(group.id, &members, from, &takers)
+                {
                     all.can_rebuild = true;
                     // A report from the group's leader shows that the group can change members, and gives its size.
-                    if situation.usage.contains_key(&group.id) {
+                    if situation.group_usage.contains_key(&group.id) {
                         all.batch.replace(group.id, &mut members, from, to);
                         continue;
                     }
@@ -97,7 +99,7 @@ impl<'a> RebuildPlan<'a> {
                 } else {
                     "no other node has room for a replica; let one join"
                 };
-                all.blocked.entry(cause).or_default().insert(group.id);
+                all.blocked_groups.entry(cause).or_default().insert(group.id);
             }
         }
         all
@@ -105,9 +107,9 @@ impl<'a> RebuildPlan<'a> {
 
     /// Returns the phrase `when`, such as `is replaced in 3 min`, qualified by the groups that cannot be rebuilt.
     fn describe(mut self, when: &str) -> String {
-        self.blocked.remove(NO_LEADER_REASON);
+        self.blocked_groups.remove(NO_LEADER_REASON);
         let causes =
-            self.blocked.iter().map(|(cause, groups)| format!("{}: {cause}", join(groups)));
+            self.blocked_groups.iter().map(|(cause, groups)| format!("{}: {cause}", join(groups)));
         match causes.collect::<Vec<_>>().join("; nor in ") {
             causes if causes.is_empty() => when.to_owned(),
             causes if self.can_rebuild => format!("{when}, but not in {causes}"),
@@ -123,41 +125,43 @@ fn new_evacuation<'a>(situation: &PlanInput<'a>) -> Evacuation<'a> {
 /// Proposes rebuilding, on other nodes, the replicas of nodes that have been down for too long.
 pub(super) fn repair(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
     let gone = overdue_nodes(situation, waits);
-    let RebuildPlan { batch, split_step, blocked, .. } = RebuildPlan::new(situation, &gone);
+    let RebuildPlan { batch, split_step, blocked_groups, .. } = RebuildPlan::new(situation, &gone);
     waits.extend(
-        blocked.iter().map(|(cause, groups)| format!("no repair of {}: {cause}", join(groups))),
+        blocked_groups
+            .iter()
+            .map(|(cause, groups)| format!("no repair of {}: {cause}", join(groups))),
     );
-    let is_all = blocked.is_empty() && split_step.is_none();
+    let is_all = blocked_groups.is_empty() && split_step.is_none();
     if let Some((what, action)) = split_step.filter(|_| batch.groups.is_empty()) {
         let reason = format!("{} stayed down, and no node has room for all: {what}", join(&gone));
         return Some(Proposal { reason, action, delay: Micros(0) });
     }
     let reason = format!("{} stayed down: rebuild {}", join(&gone), batch.describe());
     let suffice = enough_nodes_remain(situation, &gone);
-    let lost = gone.into_iter().filter(|_| suffice && is_all).collect();
+    let lost_nodes = gone.into_iter().filter(|_| suffice && is_all).collect();
     let has_any = !batch.groups.is_empty();
-    let action = Action::Place { groups: batch.groups, lost };
+    let action = Action::Place { groups: batch.groups, lost_nodes };
     has_any.then_some(Proposal { reason, action, delay: Micros(0) })
 }
 
 /// Marks nodes as replaced if they stay down and hold no replica, for example after their groups were removed.
-pub(super) fn mark_lost(situation: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn mark_lost_nodes(situation: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
     let (policy, after_s) = (situation.policy, u64::from(situation.policy.replace_after_s));
-    let mut lost = policy.hosts(situation.map);
-    lost.retain(|&node| {
+    let mut lost_nodes = policy.hosts(situation.map);
+    lost_nodes.retain(|&node| {
         situation.downtime_s(node).is_some_and(|down_s| (1..=down_s).contains(&after_s))
             && !situation.has_replicas(node)
             && !policy.away.contains(&node)
             && !situation.rejected_nodes.contains(&node)
     });
-    (!lost.is_empty() && enough_nodes_remain(situation, &lost)).then(|| Proposal {
-        reason: format!("{} stayed down, with no replica left to rebuild", join(&lost)),
-        action: Action::Place { groups: Vec::new(), lost },
+    (!lost_nodes.is_empty() && enough_nodes_remain(situation, &lost_nodes)).then(|| Proposal {
+        reason: format!("{} stayed down, with no replica left to rebuild", join(&lost_nodes)),
+        action: Action::Place { groups: Vec::new(), lost_nodes },
         delay: Micros(0),
     })
 }
 
-/// Whether every group has enough nodes without the `gone` ones. Otherwise the next command would shrink a group.
+/// Whether enough nodes remain for every group without the nodes in `gone`. If not, the next command would shrink a group.
 fn enough_nodes_remain(situation: &PlanInput<'_>, gone: &[NodeId]) -> bool {
     let others =
         situation.policy.hosts(situation.map).iter().filter(|it| !gone.contains(it)).count();
@@ -183,9 +187,9 @@ fn overdue_nodes(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<Node
         let factor =
             if together.len() > 1 { CORRELATED_WAIT_FACTOR } else { 1 + 2 * u64::from(is_refused) };
         let left_s = (after_s * factor + 4 * u64::from(is_refused)).saturating_sub(down_s);
-        // A new leader delays the replacement, because it may not know that a shared outage has just begun to end.
+        // A new leader delays node replacement, since it may not know that nodes are returning from a shared outage.
         let left_s =
-            left_s.max(after_s.min(OBSERVATION_MAX_S).saturating_sub(situation.observed_s));
+            left_s.max(after_s.min(HEALTH_OBSERVATION_MAX_S).saturating_sub(situation.observed_s));
         let note = if after_s == 0 {
             format!("{node} is down, and replacing is off: `sunstar ctl policy --replace-after 5m`")
         } else if policy.away.contains(&node) {
@@ -200,11 +204,11 @@ fn overdue_nodes(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<Node
         } else if is_refused {
             continue;
         } else if together.len() > 1 {
-            let when = format!("are replaced after {}", duration(after_s * factor));
+            let when = format!("are replaced after {}", format_duration(after_s * factor));
             let fate = RebuildPlan::new(situation, &together).describe(&when);
             format!("{} were lost together, as by a partition, and {fate}", join(&together))
         } else {
-            let when = format!("is replaced in {}", duration(left_s));
+            let when = format!("is replaced in {}", format_duration(left_s));
             format!("{node} is down, and {}", RebuildPlan::new(situation, &[node]).describe(&when))
         };
         if !waits.contains(&note) {
@@ -226,7 +230,7 @@ fn failed_zone<'a>(situation: &PlanInput<'a>, nodes: &[NodeId]) -> Option<&'a St
 
 /// Continues a drain that could not move all replicas at once.
 pub(super) fn drain(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let left = evacuation::pending(situation.facts, situation.map);
+    let left = evacuation::to_drain(situation.facts, situation.map);
     if !left.is_empty() && !situation.slots_are_settled() {
         waits.push(format!("the drain of {} waits for slots that move", left[0].1));
         return None;
@@ -246,18 +250,18 @@ pub(super) fn drain(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Optio
 }
 
 /// Adds the replicas that were left out because all candidate nodes were full or under maintenance.
-pub(super) fn add_missing(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let (policy, takers) = (situation.policy, situation.eligible());
+pub(super) fn add_replicas(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let (policy, takers) = (situation.policy, situation.candidates());
     let (mut batch, mut homeless) = (MoveBatch::new(situation), Vec::new());
     let is_short = |group: &&GroupInfo| {
         group.members.len() < policy.replicas.into()
             && takers.iter().any(|node| !group.members.contains(node))
-            && (!policy.is_exempt(group.id) || is_left_by_recovery(situation, group.id))
-            && situation.usage.contains_key(&group.id)
+            && (!policy.is_fixed(group.id) || is_left_by_recovery(situation, group.id))
+            && situation.group_usage.contains_key(&group.id)
     };
     for group in situation.groups().filter(is_short) {
         let mut members = group.members.clone();
-        match batch.target(group.id, &members, NO_NODE, &takers) {
+        match batch.pick_target_node(group.id, &members, NO_NODE, &takers) {
             Some(to) => _ = batch.replace(group.id, &mut members, NO_NODE, to),
             None => homeless.push(group.id),
         }
@@ -268,13 +272,13 @@ pub(super) fn add_missing(situation: &PlanInput<'_>, waits: &mut Vec<String>) ->
             "{groups} cannot get {wanted} replicas: no other node has room; let one join"
         ));
     }
-    // With automatic repair off, a missing member may be an operator's removal that was not recorded.
+    // With automatic repair off, do not re-add a missing member: an operator may have removed it without a record.
     batch.groups.retain(|it| policy.replace_after_s > 0 || is_left_by_recovery(situation, it.0));
     let reason = format!("replicas are missing: put {}", batch.describe());
     let has_any = !batch.groups.is_empty();
     let is_free = batch.groups.iter().all(|it| is_left_by_recovery(situation, it.0));
     let delay = if is_free { Micros(0) } else { COPY_DELAY };
-    let action = Action::Place { groups: batch.groups, lost: Vec::new() };
+    let action = Action::Place { groups: batch.groups, lost_nodes: Vec::new() };
     has_any.then_some(Proposal { reason, action, delay })
 }
 
@@ -282,7 +286,7 @@ pub(super) fn add_missing(situation: &PlanInput<'_>, waits: &mut Vec<String>) ->
 /// but without an author.
 fn is_left_by_recovery(situation: &PlanInput<'_>, group: GroupId) -> bool {
     let history = || situation.view.master.history();
-    !situation.slots.contains_key(&group)
+    !situation.slot_counts.contains_key(&group)
         && !situation.policy.pinned.contains(&group)
         && history().any(|it| matches!(it.reason, Reason::Recover(_)))
         && history()
@@ -292,14 +296,14 @@ fn is_left_by_recovery(situation: &PlanInput<'_>, group: GroupId) -> bool {
 
 /// Gives a replaced node replicas again once it has stayed up long enough.
 pub(super) fn reinstate(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let probation_s = (situation.cooldown_s() / 2).min(OBSERVATION_MAX_S);
+    let probation_s = (situation.cooldown_s() / 2).min(HEALTH_OBSERVATION_MAX_S);
     situation.policy.lost.iter().find_map(|&node| {
         let Health::Up(up_s, _) = *situation.health.get(&node)? else { return None };
         let has_left = |group: &GroupInfo| {
-            situation.previous(group.id).any(|former| former.members.contains(&node))
+            situation.past_layouts(group.id).any(|former| former.members.contains(&node))
         };
         if up_s < probation_s || situation.groups().any(has_left) {
-            let hold = duration(situation.cooldown_s());
+            let hold = format_duration(situation.cooldown_s());
             waits.push(format!("{node} has returned, and is filled {hold} after it was replaced"));
             return None;
         }

@@ -41,7 +41,7 @@ pub struct NodeState {
     pub busy_percent: u64,
     /// The peers that the node cannot reach, each with the seconds since it was lost.
     pub down: Vec<(NodeId, u64)>,
-    /// The peers that were rejected because they connect with a single new data directory.
+    /// The peers that this node rejects because their data directory changed, if each has exactly one new incarnation.
     pub refused: Vec<NodeId>,
     /// The usage of the groups that the node leads.
     pub groups: Vec<GroupUsage>,
@@ -53,7 +53,7 @@ pub struct NodeState {
     pub reads: Vec<(GroupId, Vec<RangeUsage>)>,
 }
 
-/// A group's real members, where they differ from the map or from the nodes that are up.
+/// A group's actual Raft membership, reported if it differs from the shard map or from the nodes that are up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mismatch {
@@ -104,7 +104,7 @@ pub struct BackupWork {
     pub misses_backups: bool,
     /// Whether the node verifies a backup before listing it or deleting others. Release 0.1.3 does not, and gets no work.
     pub verifies: bool,
-    /// The [`Chores::tidy`] value of the node's last task.
+    /// The [`Tasks::tidy`] timestamp of the node's last backup task.
     pub tidied: Option<u64>,
 }
 
@@ -143,7 +143,7 @@ impl GroupUsage {
         self.parts.iter().map(|part| part.bytes).sum()
     }
 
-    pub(super) fn commands(&self) -> u64 {
+    pub(super) fn command_rate(&self) -> u64 {
         self.parts.iter().map(|part| part.commands).sum()
     }
 }

@@ -13,11 +13,10 @@ use crate::{ShardMap, SlotRange};
 /// A group's memory overhead is ignored below this size, so that empty groups still fit on nearly full nodes.
 const OVERHEAD_BYTES_MIN: u64 = 256 << 10;
 
-/// The most recently reported sizes of slots and groups.
 #[derive(Debug)]
 pub(super) struct ReportedSizes {
     /// The bytes of each slot, if known, indexed by slot number.
-    slots: Vec<Option<u64>>,
+    slot_bytes: Vec<Option<u64>>,
     /// The bytes of each group including working memory, as reported by its leader.
     groups: BTreeMap<GroupId, u64>,
     /// A cache of one epoch's slot ranges, sorted by group, against which every report is matched.
@@ -30,17 +29,17 @@ pub(super) struct SizeEstimates {
     /// The prefix sums of the slot sizes. The last element is the total.
     prefix_sums: Vec<u64>,
     /// Each group's bytes beyond its assigned slots: working memory, and slots that have yet to migrate away.
-    overhead: BTreeMap<GroupId, u64>,
+    overhead_bytes: BTreeMap<GroupId, u64>,
     /// The groups that own slots whose size was never reported.
-    pub(super) unknown: BTreeSet<GroupId>,
-    /// The `unknown` for which some node reports a partially loaded replica.
-    pub(super) loading: BTreeSet<GroupId>,
+    pub(super) unreported_groups: BTreeSet<GroupId>,
+    /// The groups of unknown size for which some node reports a partially loaded replica.
+    pub(super) loading_groups: BTreeSet<GroupId>,
 }
 
 impl Default for ReportedSizes {
     fn default() -> Self {
         Self {
-            slots: vec![None; SLOT_COUNT.into()],
+            slot_bytes: vec![None; SLOT_COUNT.into()],
             groups: BTreeMap::new(),
             ranges: (0, Vec::new()),
         }
@@ -63,7 +62,7 @@ impl ReportedSizes {
             for &(first, last, _) in
                 self.ranges.1[from..].iter().take_while(|it| rests && it.2 == usage.group)
             {
-                self.slots[usize::from(first)..=usize::from(last)].fill(Some(0));
+                self.slot_bytes[usize::from(first)..=usize::from(last)].fill(Some(0));
             }
             for part in &usage.parts {
                 let run = usize::from(part.run.0)..=usize::from(part.run.1.min(SLOT_COUNT - 1));
@@ -71,11 +70,11 @@ impl ReportedSizes {
                     if rests {
                         map.owners()[slot] == usage.group
                     } else {
-                        self.slots[slot].is_none()
+                        self.slot_bytes[slot].is_none()
                     }
                 };
                 let slots: Vec<_> = run.filter(is_its).collect();
-                distribute_bytes(&mut self.slots, &slots, part.bytes);
+                distribute_bytes(&mut self.slot_bytes, &slots, part.bytes);
             }
         }
     }
@@ -95,46 +94,46 @@ impl ReportedSizes {
         for (first, last, group) in map.ranges() {
             let (known, gaps) = owned.entry(group).or_default();
             for slot in usize::from(first)..=usize::from(last) {
-                match self.slots[slot] {
+                match self.slot_bytes[slot] {
                     Some(bytes) => *known += bytes,
                     None => gaps.push(slot),
                 }
             }
         }
-        let (mut slots, mut overhead) = (self.slots.clone(), BTreeMap::new());
+        let (mut slots, mut overhead_bytes) = (self.slot_bytes.clone(), BTreeMap::new());
         for (&group, &bytes) in &sizes {
             let (known, gaps) = owned.remove(&group).unwrap_or_default();
             let rest = bytes.saturating_sub(known);
             distribute_bytes(&mut slots, &gaps, rest);
-            overhead
+            overhead_bytes
                 .extend((gaps.is_empty() && rest >= OVERHEAD_BYTES_MIN).then_some((group, rest)));
         }
         let sums = slots.into_iter().scan(0, |sum, bytes| {
             *sum += bytes.unwrap_or(0);
             Some(*sum)
         });
-        let unknown = owned.into_iter().filter(|(_, (_, gaps))| !gaps.is_empty()).map(|it| it.0);
-        let unknown: BTreeSet<_> = unknown.collect();
+        let unreported_groups =
+            owned.into_iter().filter(|(_, (_, gaps))| !gaps.is_empty()).map(|it| it.0);
+        let unreported_groups: BTreeSet<_> = unreported_groups.collect();
         let partial = fresh.iter().flat_map(|state| &state.partial);
-        let loading = partial.filter(|it| unknown.contains(it)).copied().collect();
+        let loading_groups = partial.filter(|it| unreported_groups.contains(it)).copied().collect();
         SizeEstimates {
             prefix_sums: [0].into_iter().chain(sums).collect(),
-            overhead,
-            unknown,
-            loading,
+            overhead_bytes,
+            unreported_groups,
+            loading_groups,
         }
     }
 }
 
 impl SizeEstimates {
-    /// The bytes of the slots from `first` to `last`.
     pub(super) fn range_bytes(&self, (first, last): (u16, u16)) -> u64 {
         self.prefix_sums[usize::from(last) + 1] - self.prefix_sums[usize::from(first)]
     }
 
     /// Returns the bytes per replica of each group under `map`, which may be hypothetical. Empty groups may be missing.
     pub(super) fn by_group(&self, map: &ShardMap) -> BTreeMap<GroupId, u64> {
-        let mut groups = self.overhead.clone();
+        let mut groups = self.overhead_bytes.clone();
         for (first, last, group) in map.ranges() {
             *groups.entry(group).or_default() += self.range_bytes((first, last));
         }

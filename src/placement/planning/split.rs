@@ -2,16 +2,15 @@
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::capacity::Facts;
+use super::capacity::Stats;
 use super::formatting::{join, mebibytes};
 use crate::{Action, FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, Policy, ShardMap};
 
 /// Splitting adds no group once the cluster has this many per node, not counting its initial groups.
 const ADDED_GROUPS_PER_NODE: usize = 8;
 
-/// A planned split of a group's slots.
 pub(super) struct GroupSplit<'a> {
-    pub(super) facts: &'a Facts,
+    pub(super) facts: &'a Stats,
     pub(super) map: &'a ShardMap,
     pub(super) policy: &'a Policy,
     pub(super) group: GroupId,
@@ -20,7 +19,7 @@ pub(super) struct GroupSplit<'a> {
 }
 
 /// The slot ranges chosen to move, with their total size.
-pub(super) struct Selection {
+pub(super) struct SlotSelection {
     pub(super) ranges: Vec<(u16, u16)>,
     pub(super) bytes: u64,
 }
@@ -32,8 +31,8 @@ impl GroupSplit<'_> {
     }
 
     /// Selects slots with about `wanted` bytes outside the `barred` ranges, highest first so that ranges stay long.
-    pub(super) fn select_slots(&self, wanted: u64, barred: &[(u16, u16)]) -> Selection {
-        let mut portion = Selection { ranges: Vec::new(), bytes: 0 };
+    pub(super) fn select_slots(&self, wanted: u64, barred: &[(u16, u16)]) -> SlotSelection {
+        let mut portion = SlotSelection { ranges: Vec::new(), bytes: 0 };
         let own = self.map.ranges().into_iter().filter(|range| range.2 == self.group);
         for slot in own.rev().flat_map(|(first, last, _)| (first..=last).rev()) {
             let bytes = self.facts.sizes.range_bytes((slot, slot));
@@ -55,7 +54,7 @@ impl GroupSplit<'_> {
     /// Returns the step that moves the slots, or that first sets up a destination group, preferably an empty one.
     pub(super) fn next_step(
         self,
-        Selection { ranges, bytes }: Selection,
+        SlotSelection { ranges, bytes }: SlotSelection,
     ) -> Option<(String, Action)> {
         let (map, from) = (self.map, self.group);
         if !may_move_slots(map, self.policy, from) {
@@ -72,7 +71,8 @@ impl GroupSplit<'_> {
         };
         let idle = self.candidate_groups().find(is_idle).map(|it| it.id);
         if let Some(idle) = idle {
-            let action = Action::Place { groups: vec![(idle, self.members)], lost: Vec::new() };
+            let action =
+                Action::Place { groups: vec![(idle, self.members)], lost_nodes: Vec::new() };
             return Some((format!("put the idle {idle} {place}"), action));
         }
         let added = map.groups.iter().filter(|it| it.born > FIRST_EPOCH).count();
@@ -94,7 +94,7 @@ impl GroupSplit<'_> {
 
 /// Whether a group's slots may change automatically. A multi-leader group keeps the slots that an operator gave it.
 pub(super) fn may_move_slots(map: &ShardMap, policy: &Policy, group: GroupId) -> bool {
-    !policy.is_exempt(group)
+    !policy.is_fixed(group)
         && !map.leaving.contains(&group)
         && map.layout != Layout::Pinned
         && (map.layout.is_automatic() || !map.has_lanes(group))

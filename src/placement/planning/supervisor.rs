@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
-use super::admission::{Adjusted, View, adjust, admit_step};
-use super::capacity::{Capacity, Facts};
-use super::check::{Initiator, Violation, copies_slots, members};
+use super::admission::{AdjustedCommand, View, adjust_command, admit_step};
+use super::capacity::{Capacity, Stats};
+use super::check::{Initiator, Violation, copies_slots, group_members};
 use super::cluster_state::{Health, PlanInput};
 use super::evictable::EvictionEstimate;
 use super::formatting::join;
-use super::plan::{Checked, Plan};
+use super::plan::{CheckedStep, Plan};
 use super::repair::CORRELATION_WINDOW_S;
 use super::report::{GroupUsage, NodeState, PlanStatus};
 use super::sizes::ReportedSizes;
 use super::{backup_tasks, flags};
-use crate::{Command, Layout, ShardMap, Tasks, duration};
+use crate::{Command, Layout, ShardMap, Tasks, format_duration};
 
 /// How long a node's report stays valid. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);
@@ -23,7 +23,7 @@ const REPORT_LIFETIME: Micros = Micros::from_secs(5);
 /// The minimum time between planning passes, so that a large cluster needs no more of them than a small one.
 const REVIEW_INTERVAL: Micros = Micros::from_millis(500);
 
-/// A step within this time of the previous one continues the same work, and so skips its delay.
+/// An automatic step proposed within this time of the previous one counts as its follow-up, and is not delayed.
 const FOLLOW_UP_WINDOW: Micros = Micros::from_secs(15);
 
 /// How long an operator's command waits for nodes to delete the replicas that they have left. That takes about five
@@ -38,7 +38,7 @@ const SLOW_RESTART_S: u64 = 20;
 #[derive(Debug, Default)]
 pub struct Supervisor {
     /// The groups without slots whose actual members have no majority, whatever the map says. Updated by the leader.
-    pub quorumless: BTreeSet<GroupId>,
+    pub quorumless_groups: BTreeSet<GroupId>,
     /// Each node's latest report, even if expired.
     reports: BTreeMap<NodeId, LatestReport>,
     sizes: ReportedSizes,
@@ -52,9 +52,9 @@ pub struct Supervisor {
     has_new_reports: bool,
     /// The nodes that were down at the last planning pass, with their downtime in seconds.
     down_nodes: BTreeMap<NodeId, u64>,
-    /// When a down node's timer was restarted, because a node that failed with it returned.
+    /// When each down node's downtime was last reset, because another node that failed at the same time came back.
     downtime_reset_at: BTreeMap<NodeId, Time>,
-    /// The waiting time required by the proposed step, and since when steps with that waiting time have been proposed.
+    /// The delay that the proposed step requires, and the time at which a step with that delay was first proposed.
     pending_step: Option<(Micros, Time)>,
     /// The delay and time of the last step taken.
     last_step: Option<(Micros, Time)>,
@@ -125,20 +125,20 @@ impl Supervisor {
         self.reports.get(&node).is_some_and(|it| !it.state.refused.is_empty())
     }
 
-    /// Returns when `review` is next due, or `None` if no new report has arrived.
+    /// Returns when `replan` is next due, or `None` if no new report has arrived.
     pub fn review_due_at(&self) -> Option<Time> {
         self.has_new_reports.then_some(self.next_review_at)
     }
 
     /// Plans from the latest reports, and returns the command to log now, if any.
-    pub fn review(&mut self, now: Time, wall: WallTime, seat: View<'_>) -> Option<Command> {
+    pub fn replan(&mut self, now: Time, wall: WallTime, seat: View<'_>) -> Option<Command> {
         (self.next_review_at, self.has_new_reports) = (now + REVIEW_INTERVAL, false);
         let map = seat.master.latest();
         self.reports.retain(|node, _| map.node(*node).is_some());
         self.declared_memory
             .retain(|node, _| map.node(*node).is_some() && !self.reports.contains_key(node));
         self.update_down_nodes(now, down_nodes(&self.health(now, seat)).collect());
-        let facts = self.local_facts(now, seat);
+        let facts = self.planning_facts(now, seat);
         let situation = self.cluster_state(now, wall, seat, &facts);
         let (plan, outlook) = Self::plan_status(&situation);
         // A new leader assigns no tasks at first, because it does not yet know whether a backup is in progress.
@@ -150,7 +150,7 @@ impl Supervisor {
         let change = flags::policy_change(&situation);
         let is_paused = seat.master.policy().is_paused;
         (self.status, self.tasks) = (outlook, chores);
-        self.nodes_to_readmit = plan.readmit.into_iter().filter(|_| !is_paused).collect();
+        self.nodes_to_readmit = plan.nodes_to_readmit.into_iter().filter(|_| !is_paused).collect();
         if change.is_some() {
             self.next_review_at = now;
             return change;
@@ -179,16 +179,16 @@ impl Supervisor {
     ///
     /// # Errors
     /// If the change fails the safety check.
-    pub fn relayout(
+    pub fn layout_command(
         &self,
         now: Time,
         seat: View<'_>,
         layout: Layout,
     ) -> Result<Command, Violation> {
-        let (facts, command) = (self.local_facts(now, seat), Command::Arrange(layout));
+        let (facts, command) = (self.planning_facts(now, seat), Command::Arrange(layout));
         // A new cluster is empty, and its nodes may not have reported yet.
         if layout == Layout::New || self.first_report_at.is_none() {
-            return Ok(adjust(&facts, seat, command, Initiator::Cluster).command);
+            return Ok(adjust_command(&facts, seat, command, Initiator::Cluster).command);
         }
         admit_step(&facts, seat, command)
     }
@@ -213,9 +213,9 @@ impl Supervisor {
             self.declared_memory.remove(&node.id);
             self.declared_memory.extend(request.memory.map(|memory| (node.id, memory)));
         }
-        let facts = self.facts(now, map, down.clone());
-        let Adjusted { command, new_state, check_result } =
-            adjust(&facts, seat, request.command.clone(), Initiator::Operator);
+        let facts = self.stats(now, map, down.clone());
+        let AdjustedCommand { command, new_state, check_result } =
+            adjust_command(&facts, seat, request.command.clone(), Initiator::Operator);
         let goes_by_sizes = copies_slots(map, &new_state.map)
             || check_result.is_err()
             || new_state.map.has_drained_members();
@@ -223,8 +223,8 @@ impl Supervisor {
             return Verdict::Deferred;
         }
         let will_load = |group| {
-            let all = members(map, group);
-            facts.sizes.loading.contains(&group)
+            let all = group_members(map, group);
+            facts.sizes.loading_groups.contains(&group)
                 && 2 * all.iter().filter(|it| !down.contains(it)).count() > all.len()
         };
         match check_result {
@@ -277,7 +277,7 @@ impl Supervisor {
         self.down_nodes = down;
     }
 
-    /// Builds the response to a node's report. Only the leader's node readmits others, so that no two nodes do.
+    /// Builds the response to a node's report. Only the leader's node gets readmission tasks, so they never run twice.
     pub fn respond(&mut self, node: NodeId, own: NodeId) -> PlanStatus {
         let mut chores = self.tasks.remove(&node).unwrap_or_default();
         // Treat the node as busy with its new tasks until its next report.
@@ -292,17 +292,19 @@ impl Supervisor {
 
     /// Computes the current plan status for an operator.
     pub fn status(&self, now: Time, wall: WallTime, seat: View<'_>) -> PlanStatus {
-        Self::plan_status(&self.cluster_state(now, wall, seat, &self.local_facts(now, seat))).1
+        Self::plan_status(&self.cluster_state(now, wall, seat, &self.planning_facts(now, seat))).1
     }
 
     fn plan_status(situation: &PlanInput<'_>) -> (Plan, PlanStatus) {
         let plan = Plan::compute(situation);
-        let readmits =
-            plan.readmit.first().map(|node| format!("{node} has a new data directory: let it in"));
+        let readmits = plan
+            .nodes_to_readmit
+            .first()
+            .map(|node| format!("{node} has a new data directory: let it in"));
         let outlook = PlanStatus {
             policy: situation.policy.clone(),
-            next: plan.next_step.as_ref().and_then(Checked::description).or(readmits),
-            waits: plan.waits.iter().cloned().chain(flags::flag_blocker(situation)).collect(),
+            next: plan.next_step.as_ref().and_then(CheckedStep::description).or(readmits),
+            waits: plan.wait_reasons.iter().cloned().chain(flags::wait_reason(situation)).collect(),
             spreading: describe_spreading(situation),
             steps: situation.view.master.last_steps(),
             backups: situation
@@ -322,17 +324,17 @@ impl Supervisor {
         fresh.into_iter().map(|it| &it.state).collect()
     }
 
-    fn usage(&self, now: Time) -> BTreeMap<GroupId, &GroupUsage> {
+    fn usage_by_group(&self, now: Time) -> BTreeMap<GroupId, &GroupUsage> {
         self.fresh(now).into_iter().flat_map(|it| &it.groups).map(|it| (it.group, it)).collect()
     }
 
     /// Collects the inputs for automatic steps. A node that only the leader cannot reach is kept, but gets no data.
-    fn local_facts(&self, now: Time, View { master, leader, .. }: View<'_>) -> Facts {
+    fn planning_facts(&self, now: Time, View { master, leader, .. }: View<'_>) -> Stats {
         let missed = self.reports.get(&leader).into_iter().flat_map(|it| &it.state.down);
-        self.facts(now, master.latest(), missed.map(|it| it.0).collect())
+        self.stats(now, master.latest(), missed.map(|it| it.0).collect())
     }
 
-    fn facts(&self, now: Time, map: &ShardMap, down: BTreeSet<NodeId>) -> Facts {
+    fn stats(&self, now: Time, map: &ShardMap, down: BTreeSet<NodeId>) -> Stats {
         let fresh = self.fresh(now);
         // The cluster-wide memory settings also apply to a node that has not received them yet.
         let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
@@ -352,16 +354,17 @@ impl Supervisor {
         let reported =
             self.reports.iter().map(|(&node, it)| (node, Capacity::new(&it.state, evictable)));
         let unmapped = self.reports.iter().filter(|it| it.1.is_fresh(now)).map(|(node, it)| {
-            let others = it.state.replicas.iter().filter(|it| !members(map, it.0).contains(node));
+            let others =
+                it.state.replicas.iter().filter(|it| !group_members(map, it.0).contains(node));
             (*node, others.copied().collect())
         });
         let owners = map.slot_counts();
         let stranded = map.groups.iter().filter(|it| {
             let lost = it.members.iter().filter(|node| down.contains(node)).count();
             !owners.contains_key(&it.id)
-                && (2 * lost >= it.members.len() || self.quorumless.contains(&it.id))
+                && (2 * lost >= it.members.len() || self.quorumless_groups.contains(&it.id))
         });
-        Facts {
+        Stats {
             quorumless: stranded.map(|it| it.id).collect(),
             sizes: self.sizes.estimate(map, &fresh),
             capacities: declared.chain(reported).collect(),
@@ -375,7 +378,7 @@ impl Supervisor {
         now: Time,
         View { master, leader, .. }: View<'_>,
     ) -> BTreeMap<NodeId, Health<'_>> {
-        let usage = self.usage(now);
+        let usage = self.usage_by_group(now);
         let reached: BTreeSet<_> = usage.values().flat_map(|it| &it.reached).collect();
         let mut silences = BTreeMap::<NodeId, Vec<u64>>::new();
         for &(node, seconds) in self.fresh(now).into_iter().flat_map(|it| &it.down) {
@@ -413,7 +416,7 @@ impl Supervisor {
         now: Time,
         wall: WallTime,
         view: View<'a>,
-        facts: &'a Facts,
+        facts: &'a Stats,
     ) -> PlanInput<'a> {
         let (master, map) = (view.master, view.master.latest());
         let refused =
@@ -426,20 +429,20 @@ impl Supervisor {
             observed_s: self.first_report_at.map_or(0, |began| now.since(began).0 / 1_000_000),
             health: self.health(now, view),
             rejected_nodes: refused.filter(|&node| map.node(node).is_some()).collect(),
-            usage: self.usage(now),
+            group_usage: self.usage_by_group(now),
             facts,
-            sizes: facts.sizes.by_group(map),
-            slots: map.slot_counts(),
+            group_bytes: facts.sizes.by_group(map),
+            slot_counts: map.slot_counts(),
         }
     }
 }
 
 /// Returns the error for a command that passes the safety check only once leftover replicas are deleted.
-fn blocked_by_leftovers(mut facts: Facts, seat: View<'_>, command: &Command) -> Option<Violation> {
+fn blocked_by_leftovers(mut facts: Stats, seat: View<'_>, command: &Command) -> Option<Violation> {
     let sizes = facts.leftover_sizes.keys().map(|&node| (facts.used_bytes(node, 0), node));
     let (bytes, node) = sizes.max().filter(|it| it.0 > 0)?;
     facts.leftover_sizes.clear();
-    let verdict = adjust(&facts, seat, command.clone(), Initiator::Operator).check_result;
+    let verdict = adjust_command(&facts, seat, command.clone(), Initiator::Operator).check_result;
     verdict.is_ok().then_some(Violation::LeftoverReplicas { node, bytes })
 }
 
@@ -453,18 +456,19 @@ fn down_nodes(health: &BTreeMap<NodeId, Health<'_>>) -> impl Iterator<Item = (No
 /// Describes when memory use will spread the slots over more groups, if they are still kept together.
 fn describe_spreading(situation: &PlanInput<'_>) -> Option<String> {
     let (share, node) = situation.fullest_node().filter(|_| situation.map.layout.is_automatic())?;
-    let owners = situation.groups().filter(|it| situation.slots.contains_key(&it.id));
+    let owners = situation.groups().filter(|it| situation.slot_counts.contains_key(&it.id));
     let holders: BTreeSet<_> = owners.flat_map(|it| &it.members).collect();
     let spares: Vec<_> =
-        situation.eligible().into_iter().filter(|it| !holders.contains(it)).collect();
+        situation.candidates().into_iter().filter(|it| !holders.contains(it)).collect();
     let whither = if spares.is_empty() { "nodes that join".to_owned() } else { join(spares) };
-    let seconds = situation.sizes.values().max().map_or(0, |bytes| bytes / LOADED_BYTES_PER_S);
+    let seconds =
+        situation.group_bytes.values().max().map_or(0, |bytes| bytes / LOADED_BYTES_PER_S);
     let restart = if seconds < SLOW_RESTART_S {
         String::new()
     } else {
         format!(
             " One core loads each group, so a restart takes roughly {}; see --max-group-size.",
-            duration(seconds)
+            format_duration(seconds)
         )
     };
     Some(format!(

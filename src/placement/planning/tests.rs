@@ -21,19 +21,19 @@ struct World {
     master: Master,
     supervisor: Supervisor,
     now_s: u64,
-    states: BTreeMap<NodeId, NodeState>,
+    reports: BTreeMap<NodeId, NodeState>,
     /// The nodes that are down, each with the second in which it failed.
     down: BTreeMap<NodeId, u64>,
     rejected_nodes: Vec<NodeId>,
     /// Returns a slot's bytes and commands per second.
-    usage: fn(u16) -> (u64, u64),
+    slot_usage: fn(u16) -> (u64, u64),
     /// A scale factor for the bytes from `usage`, in percent.
     fill_percent: u64,
     /// The percentage of each group's bytes that may not be evicted, or `None` if nodes do not report it.
     unevictable_percent: Option<u64>,
     /// Groups that their leaders leave out of reports.
-    omitted: BTreeSet<GroupId>,
-    /// Replicas that nodes hold although the map does not name them, with their bytes, and until which second.
+    unreported_groups: BTreeSet<GroupId>,
+    /// The undeleted replicas that the map no longer lists, with their sizes, and the second at which they are deleted.
     leftover_replicas: (Vec<(NodeId, GroupId, u64)>, u64),
     version: ClusterVersion,
     steps: Vec<String>,
@@ -41,7 +41,7 @@ struct World {
 }
 
 impl World {
-    /// A cluster that uses all its nodes however little it holds, with its slots in few groups.
+    /// Creates a cluster with its slots in few groups, which balances over all nodes even with little data.
     fn new(nodes: u64, zones: u64) -> Self {
         let mut world = Self::initial(nodes, zones);
         _ = world.apply(&Command::Arrange(Layout::New));
@@ -55,20 +55,21 @@ impl World {
     /// Creates a cluster with its initial map. Pairs of nodes share a zone, which is the worst case for that map.
     fn initial(nodes: u64, zones: u64) -> Self {
         let map = ShardMap::initial((1..=nodes).map(node).collect(), nodes.try_into().unwrap());
-        let (supervisor, now_s, states, down, rejected_nodes, steps, tasks) = Default::default();
-        let (master, usage) = (Master::new(map.unwrap()), |_| (SLOT_BYTES, 0));
-        let (fill_percent, omitted, version) = (100, BTreeSet::new(), ClusterVersion::NEWEST);
+        let (supervisor, now_s, reports, down, rejected_nodes, steps, tasks) = Default::default();
+        let (master, slot_usage) = (Master::new(map.unwrap()), |_| (SLOT_BYTES, 0));
+        let (fill_percent, unreported_groups, version) =
+            (100, BTreeSet::new(), ClusterVersion::NEWEST);
         let mut world = Self {
             master,
             supervisor,
             now_s,
-            states,
+            reports,
             down,
             rejected_nodes,
-            usage,
+            slot_usage,
             fill_percent,
             unevictable_percent: Some(0),
-            omitted,
+            unreported_groups,
             leftover_replicas: (Vec::new(), 0),
             version,
             steps,
@@ -91,7 +92,7 @@ impl World {
 
     fn start(&mut self, id: u64, zone: &str) {
         let state = NodeState { zone: zone.to_owned(), memory: 4 << 30, ..NodeState::default() };
-        self.states.insert(NodeId(id), state);
+        self.reports.insert(NodeId(id), state);
     }
 
     fn join(&mut self, id: u64, zone: &str) {
@@ -111,7 +112,7 @@ impl World {
         self.master.apply(command, WallTime(self.now_s * 1_000_000))
     }
 
-    fn live(&self, group: &GroupInfo) -> Vec<NodeId> {
+    fn live_members(&self, group: &GroupInfo) -> Vec<NodeId> {
         group.members.iter().copied().filter(|it| !self.down.contains_key(it)).collect()
     }
 
@@ -124,7 +125,7 @@ impl World {
         let part = |slots: &[u16]| {
             let (bytes, commands) = slots
                 .iter()
-                .map(|&it| (self.usage)(it))
+                .map(|&it| (self.slot_usage)(it))
                 .fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
             RangeUsage {
                 run: (slots[0], slots[slots.len() - 1]),
@@ -134,10 +135,10 @@ impl World {
         };
         let usage = |group: &GroupInfo| {
             let (reached, slots) =
-                (self.live(group), slots.get(&group.id).map_or(&[][..], |it| it));
+                (self.live_members(group), slots.get(&group.id).map_or(&[][..], |it| it));
             let leader = reached.iter().copied().max_by_key(|&it| it == group.preferred_leader)?;
             let parts = slots.chunks(slots.len().div_ceil(32).max(1)).map(part).collect();
-            (2 * reached.len() > group.members.len() && !self.omitted.contains(&group.id))
+            (2 * reached.len() > group.members.len() && !self.unreported_groups.contains(&group.id))
                 .then_some((
                     leader,
                     GroupUsage { group: group.id, epoch: map.epoch, reached, parts },
@@ -155,14 +156,14 @@ impl World {
             let down: Vec<_> =
                 self.down.iter().map(|(&node, at)| (node, self.now_s - at)).collect();
             let up: Vec<_> =
-                self.states.keys().copied().filter(|it| !self.down.contains_key(it)).collect();
-            let (map, sizes) = (self.master.latest(), self.sizes());
+                self.reports.keys().copied().filter(|it| !self.down.contains_key(it)).collect();
+            let (map, sizes) = (self.master.latest(), self.group_sizes());
             for &node in &up {
                 let groups =
                     usages.iter().filter(|it| it.0 == node).map(|it| it.1.clone()).collect();
                 let held = map.all_groups().filter(|it| it.members.contains(&node));
                 let held = held.map(|it| (it.id, sizes.get(&it.id).copied().unwrap_or(0)));
-                let partial = &self.states[&node].partial;
+                let partial = &self.reports[&node].partial;
                 let held = held.map(|it| if partial.contains(&it.0) { (it.0, 0) } else { it });
                 let (leftovers, until) = &self.leftover_replicas;
                 let leftovers = leftovers.iter().filter(|it| it.0 == node && self.now_s < *until);
@@ -177,13 +178,13 @@ impl World {
                     down,
                     refused,
                     groups,
-                    ..self.states[&node].clone()
+                    ..self.reports[&node].clone()
                 };
                 self.supervisor.record_report(now, map, node, state);
             }
             let settled_groups = &map.all_groups().map(|it| it.id).collect();
             let seat = View { master: &self.master, version: self.version, leader, settled_groups };
-            let command = self.supervisor.review(now, WallTime(now.0), seat);
+            let command = self.supervisor.replan(now, WallTime(now.0), seat);
             command.inspect(|command| self.apply_and_check(command));
             let chores = up
                 .into_iter()
@@ -206,10 +207,10 @@ impl World {
         }
     }
 
-    /// Allows a small margin, because the supervisor knows sizes only per slot range.
+    /// Asserts that `command` overfills no node, with a margin because the supervisor knows sizes only per slot range.
     fn assert_none_is_overfilled(&self, before: &BTreeMap<NodeId, u64>, command: &Command) {
         for (node, bytes) in self.usage() {
-            let memory = self.states[&node].memory;
+            let memory = self.reports[&node].memory;
             let is_well =
                 bytes <= before.get(&node).copied().unwrap_or(0) || bytes <= memory / 100 * 92;
             assert!(is_well, "{node} gets {bytes} of {memory} by {command:?}");
@@ -221,7 +222,7 @@ impl World {
         let (after, zones) = (self.master.latest(), &self.master.policy().zones);
         // Count all members, the live members, and the live members that survive the worst zone loss.
         let strength = |group: &GroupInfo| {
-            let up = self.live(group);
+            let up = self.live_members(group);
             let beside = |node: &NodeId| {
                 up.iter()
                     .filter(|it| {
@@ -253,10 +254,10 @@ impl World {
     }
 
     /// The true bytes of each group that owns slots.
-    fn sizes(&self) -> BTreeMap<GroupId, u64> {
+    fn group_sizes(&self) -> BTreeMap<GroupId, u64> {
         let mut sizes = BTreeMap::new();
         for (first, last, group) in self.master.latest().ranges() {
-            let bytes: u64 = (first..=last).map(|slot| (self.usage)(slot).0).sum();
+            let bytes: u64 = (first..=last).map(|slot| (self.slot_usage)(slot).0).sum();
             *sizes.entry(group).or_default() += bytes * self.fill_percent / 100;
         }
         sizes
@@ -265,7 +266,7 @@ impl World {
     /// The true bytes of each node that holds slots.
     fn usage(&self) -> BTreeMap<NodeId, u64> {
         let mut held = BTreeMap::new();
-        for (group, bytes) in self.sizes() {
+        for (group, bytes) in self.group_sizes() {
             for &node in &self.master.latest().group(group).unwrap().members {
                 *held.entry(node).or_default() += bytes;
             }
@@ -279,7 +280,7 @@ impl World {
 
     fn assert_even_and_spread(&self) {
         let mut zones = BTreeMap::<&str, Vec<u64>>::new();
-        for (node, state) in self.states.iter().filter(|it| !self.down.contains_key(it.0)) {
+        for (node, state) in self.reports.iter().filter(|it| !self.down.contains_key(it.0)) {
             zones.entry(&state.zone).or_default().push(self.bytes(*node));
         }
         for (zone, bytes) in &zones {
@@ -297,7 +298,7 @@ fn steady_load_and_transient_faults_cause_no_copying() {
     for &nodes in sunstar_testbed::extent(&[6, 12][..], &[6, 12, 200]) {
         let mut world = World::new_converged(nodes, 3);
         world.assert_even_and_spread();
-        world.usage = |_| (SLOT_BYTES, 1);
+        world.slot_usage = |_| (SLOT_BYTES, 1);
         world.converge();
         assert_eq!(world.run(100), [""; 0], "a steady load on {nodes}");
 
@@ -317,7 +318,7 @@ fn steady_load_and_transient_faults_cause_no_copying() {
         }
         for id in (1..=nodes).take(6) {
             world.down.clear();
-            world.states.get_mut(&NodeId(id)).unwrap().program = "next".to_owned();
+            world.reports.get_mut(&NodeId(id)).unwrap().program = "next".to_owned();
             world.kill([id % nodes + 1].into_iter().filter(|_| id < nodes));
             assert_eq!(world.run(if id == 2 { 400 } else { 20 }), [""; 0], "an upgrade");
         }
@@ -363,7 +364,7 @@ fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
 fn nodes_that_join_get_their_share_of_bytes_however_skewed() {
     for zones in [0, 3] {
         let mut world = World::new(6, zones);
-        world.usage = |slot| (if slot < 2_000 { 8 * SLOT_BYTES } else { SLOT_BYTES / 2 }, 0);
+        world.slot_usage = |slot| (if slot < 2_000 { 8 * SLOT_BYTES } else { SLOT_BYTES / 2 }, 0);
         for id in 7..=10 {
             // Wait for the cooldown to end, because the best balancing step may reverse a recent one.
             world.run(700);
@@ -397,7 +398,7 @@ fn a_replica_is_rebuilt_even_if_it_must_share_a_zone() {
     let mut world = World::new_converged(5, 3);
     world.kill([5]);
     world.run(400);
-    assert!(world.master.latest().all_groups().all(|it| world.live(it).len() == 3));
+    assert!(world.master.latest().all_groups().all(|it| world.live_members(it).len() == 3));
     world.down.clear();
     world.run(700);
     world.assert_even_and_spread();
@@ -445,11 +446,11 @@ fn operator_settings_override_automatic_steps() {
 fn a_cluster_without_a_policy_takes_no_step_until_all_nodes_have_the_flag() {
     let mut world = World::new(6, 0);
     world.master = Master::new(world.master.latest().clone());
-    world.usage = |slot| (u64::from(slot) << 4, 0);
+    world.slot_usage = |slot| (u64::from(slot) << 4, 0);
     world.kill([6]);
     for id in 1..=5 {
         assert_eq!(world.run(400), [""; 0]);
-        world.states.get_mut(&NodeId(id)).unwrap().flags.replace_after_s = Some(60);
+        world.reports.get_mut(&NodeId(id)).unwrap().flags.replace_after_s = Some(60);
     }
     assert!(world.run(20)[0].starts_with("n6 stayed down"));
     world.set_policy(Overrides { replace_after_s: Some(7), ..Overrides::default() }).unwrap();
@@ -515,8 +516,8 @@ fn leaders_follow_a_node_that_is_restarted_in_their_zone() {
 #[test]
 fn sustained_load_moves_a_leader_or_hot_slots_and_converges() {
     let mut world = World::new_converged(6, 3);
-    world.states.values_mut().for_each(|state| state.busy_percent = 90);
-    world.usage = |slot| (SLOT_BYTES, if slot < 1_024 { 40 } else { 0 });
+    world.reports.values_mut().for_each(|state| state.busy_percent = 90);
+    world.slot_usage = |slot| (SLOT_BYTES, if slot < 1_024 { 40 } else { 0 });
     assert_eq!(world.run(20), [""; 0], "a burst");
     let steps = world.converge();
     assert!(steps[0].contains("leads 40960 commands a second: give the slots"), "{steps:?}");
@@ -528,7 +529,7 @@ fn sustained_load_moves_a_leader_or_hot_slots_and_converges() {
     world.apply(&Command::SetLeader { group: GroupId(2), leader: NodeId(1) }).unwrap();
     let release = PolicyChange { pins: vec![(GroupId(2), false)], ..PolicyChange::default() };
     world.apply(&Command::SetPolicy(release)).unwrap();
-    world.usage = |_| (SLOT_BYTES, 1);
+    world.slot_usage = |_| (SLOT_BYTES, 1);
     let steps = world.converge();
     assert!(steps.len() == 1 && steps[0].contains("have n2 lead g"), "{steps:?}");
 }
@@ -538,9 +539,9 @@ fn a_failed_backup_is_retried_on_another_node() {
     let mut world = World::new_converged(3, 0);
     let schedule = Schedule { to: "/b".to_owned(), every_s: 3_600, keep: 1, ..Schedule::default() };
     world.apply(&Command::Catalogue(CatalogueChange::Schedule(Some(schedule)))).unwrap();
-    world.states.values_mut().for_each(|state| state.backup.verifies = true);
+    world.reports.values_mut().for_each(|state| state.backup.verifies = true);
     let takers = |world: &mut World, work: BackupWork| {
-        world.states.get_mut(&NodeId(1)).unwrap().backup = work;
+        world.reports.get_mut(&NodeId(1)).unwrap().backup = work;
         world.run(2);
         world
             .tasks
@@ -561,7 +562,7 @@ fn a_failed_backup_is_retried_on_another_node() {
     assert_eq!(takers(&mut world, failed(20)), [(2, true)]);
 
     for node in [3, 2] {
-        let location = BackupName::after(&[], "2026-01-01T00:00:00.000Z", node).path_in("/b");
+        let location = BackupName::next_after(&[], "2026-01-01T00:00:00.000Z", node).path_in("/b");
         for cut_ms in [None, Some(1)] {
             let (location, node) = (location.clone(), Some(NodeId(node.into())));
             let entry = BackupEntry { location, node, cut_ms, ..BackupEntry::default() };
@@ -570,12 +571,12 @@ fn a_failed_backup_is_retried_on_another_node() {
     }
     assert_eq!(takers(&mut world, failed(22)), [(3, false)], "it looks after its own");
     assert_eq!(world.supervisor.respond(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
-    world.states.get_mut(&NodeId(3)).unwrap().backup.tidied =
+    world.reports.get_mut(&NodeId(3)).unwrap().backup.tidied =
         Some(world.master.catalogue().last_success_ms());
     assert_eq!(takers(&mut world, idle.clone()), []);
     world.now_s += 3_600;
     assert_eq!(takers(&mut world, idle.clone()), [(2, true)], "it took the last one");
-    world.states.get_mut(&NodeId(2)).unwrap().backup =
+    world.reports.get_mut(&NodeId(2)).unwrap().backup =
         BackupWork { misses_backups: true, ..failed(20) };
     world.run(2);
     assert!(matches!(&world.tasks[..], [(NodeId(1), chores)] if chores.doubts_directory));

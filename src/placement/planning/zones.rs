@@ -8,7 +8,7 @@ use crate::{Action, GroupInfo};
 
 /// Moves replicas to zones that have fewer replicas of the same group.
 pub(super) fn spread(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let (policy, takers) = (situation.policy, situation.eligible());
+    let (policy, takers) = (situation.policy, situation.candidates());
     let unknown: Vec<_> = takers.iter().filter(|node| !policy.zones.contains_key(node)).collect();
     if !unknown.is_empty() {
         // Wait until all nodes have a zone, because a node without one may be in any zone.
@@ -17,8 +17,8 @@ pub(super) fn spread(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Opti
         return None;
     }
     let mut batch = MoveBatch::new(situation);
-    let is_known = |group: GroupId| !situation.facts.sizes.unknown.contains(&group);
-    for group in situation.groups().filter(|it| !policy.is_exempt(it.id) && is_known(it.id)) {
+    let is_known = |group: GroupId| !situation.facts.sizes.unreported_groups.contains(&group);
+    for group in situation.groups().filter(|it| !policy.is_fixed(it.id) && is_known(it.id)) {
         let (mut members, weight) = (group.members.clone(), situation.footprint(group.id));
         loop {
             let crowd = |node: NodeId| policy.in_zone(&members, node, node);
@@ -27,7 +27,7 @@ pub(super) fn spread(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Opti
             };
             let from = members.iter().copied().max_by_key(cost).filter(|&it| crowd(it) > 0);
             let step = from.and_then(|from| {
-                let to = batch.target(group.id, &members, from, &takers)?;
+                let to = batch.pick_target_node(group.id, &members, from, &takers)?;
                 (policy.in_zone(&members, to, from) < crowd(from)).then_some((from, to))
             });
             if !step.is_some_and(|(from, to)| batch.replace(group.id, &mut members, from, to)) {
@@ -37,7 +37,7 @@ pub(super) fn spread(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Opti
     }
     let reason = format!("replicas share a zone: put {}", batch.describe());
     let has_any = !batch.groups.is_empty();
-    let action = Action::Place { groups: batch.groups, lost: Vec::new() };
+    let action = Action::Place { groups: batch.groups, lost_nodes: Vec::new() };
     has_any.then_some(Proposal { reason, action, delay: Micros(0) })
 }
 
@@ -45,11 +45,12 @@ pub(super) fn spread(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Opti
 pub(super) fn move_leaders(situation: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
     let policy = situation.policy;
     let is_astray = |it: &&GroupInfo| {
-        !policy.is_exempt(it.id) && !policy.electable(&it.members).contains(&it.preferred_leader)
+        !policy.is_fixed(it.id)
+            && !policy.electable_members(&it.members).contains(&it.preferred_leader)
     };
     let astray: Vec<_> = situation.groups().filter(is_astray).map(|it| it.id).collect();
     let reason = format!("have {} led in zone {}", join(&astray), policy.leader_zone);
     // An empty `Place` suffices, because applying it replaces ineligible leaders.
-    let action = Action::Place { groups: Vec::new(), lost: Vec::new() };
+    let action = Action::Place { groups: Vec::new(), lost_nodes: Vec::new() };
     (!astray.is_empty()).then_some(Proposal { reason, action, delay: Micros(0) })
 }

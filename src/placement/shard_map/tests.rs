@@ -2,11 +2,11 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-fn nodes(count: u64) -> Vec<NodeInfo> {
-    (1..=count).map(|id| node(id * 7 % 257)).collect()
+fn node_infos(count: u64) -> Vec<NodeInfo> {
+    (1..=count).map(|id| node_info(id * 7 % 257)).collect()
 }
 
-fn node(id: u64) -> NodeInfo {
+fn node_info(id: u64) -> NodeInfo {
     NodeInfo {
         id: NodeId(id),
         client_address: format!("10.0.0.{id}:7001"),
@@ -23,7 +23,7 @@ fn max_minus_min<K>(counts: &BTreeMap<K, usize>) -> usize {
 fn every_layout_is_even() {
     for count in 1..=9 {
         for groups in (1..=40).chain([97, 1_000, 16_384]) {
-            let map = ShardMap::initial(nodes(count), groups).expect("a valid list");
+            let map = ShardMap::initial(node_infos(count), groups).expect("a valid list");
             check_slots(&map, groups);
             check_members_even(&map);
             for smp in [1, 2, 3, 4, 7, 16] {
@@ -80,7 +80,7 @@ fn check_leaders_even(map: &ShardMap, smp: u16) {
 fn as_many_groups_as_cores_gives_each_core_one_leader_and_equal_replicas() {
     for count in 3..=9_u16 {
         for smp in 1..=8 {
-            let map = ShardMap::initial(nodes(u64::from(count)), u32::from(count * smp));
+            let map = ShardMap::initial(node_infos(u64::from(count)), u32::from(count * smp));
             let map = map.expect("a valid list");
             for node in &map.nodes {
                 for core in (0..smp).map(CoreId) {
@@ -96,9 +96,9 @@ fn as_many_groups_as_cores_gives_each_core_one_leader_and_equal_replicas() {
 #[test]
 fn node_order_does_not_affect_the_initial_map() {
     let mut rng = fastrand::Rng::with_seed(1);
-    let expected = ShardMap::initial(nodes(7), 23);
+    let expected = ShardMap::initial(node_infos(7), 23);
     for _ in 0..20 {
-        let mut shuffled = nodes(7);
+        let mut shuffled = node_infos(7);
         rng.shuffle(&mut shuffled);
         assert_eq!(ShardMap::initial(shuffled, 23), expected);
     }
@@ -106,7 +106,7 @@ fn node_order_does_not_affect_the_initial_map() {
 
 #[test]
 fn a_map_round_trips_through_its_parts() {
-    let map = ShardMap::initial(nodes(5), 12).expect("a valid list");
+    let map = ShardMap::initial(node_infos(5), 12).expect("a valid list");
     assert_eq!(ShardMap::from_parts(map.to_parts()).as_ref(), Ok(&map));
     for group in &map.groups {
         let owned = map.owned_slots(group.id);
@@ -115,7 +115,7 @@ fn a_map_round_trips_through_its_parts() {
     }
     let owned: u32 = map.groups.iter().map(|group| map.owned_slots(group.id).len()).sum();
     assert_eq!(owned, u32::from(SLOT_COUNT));
-    assert_eq!(map.node(NodeId(14)), Some(&node(14)));
+    assert_eq!(map.node(NodeId(14)), Some(&node_info(14)));
     assert_eq!((map.node(NodeId(1)), map.group(GroupId(13))), (None, None));
     assert_eq!(map.group(META), Some(&map.meta));
     let ids: Vec<u32> = map.all_groups().map(|group| group.id.0).collect();
@@ -126,15 +126,15 @@ fn a_map_round_trips_through_its_parts() {
 fn invalid_node_lists_get_specific_errors() {
     let refused = |nodes, groups| ShardMap::initial(nodes, groups).expect_err("a bad list");
     assert_eq!(refused(vec![], 1), PlacementError::NoNodes);
-    assert_eq!(refused(vec![node(1), node(0)], 1), PlacementError::ZeroNode);
+    assert_eq!(refused(vec![node_info(1), node_info(0)], 1), PlacementError::ZeroNode);
     assert_eq!(
-        refused(vec![node(2), node(1), node(2)], 1),
+        refused(vec![node_info(2), node_info(1), node_info(2)], 1),
         PlacementError::DuplicateNode(NodeId(2))
     );
-    assert_eq!(refused((1..=257).map(node).collect(), 1), PlacementError::TooManyNodes(257));
-    assert_eq!(refused(vec![node(1)], 0), PlacementError::NoGroups);
+    assert_eq!(refused((1..=257).map(node_info).collect(), 1), PlacementError::TooManyNodes(257));
+    assert_eq!(refused(vec![node_info(1)], 0), PlacementError::NoGroups);
     assert_eq!(
-        refused(vec![node(1)], 16_385).to_string(),
+        refused(vec![node_info(1)], 16_385).to_string(),
         "16385 groups, but there are only 16384 slots to own"
     );
 }
@@ -148,7 +148,7 @@ fn inconsistent_map_parts_get_specific_errors() {
     let all = [(0, SLOT_COUNT - 1, GroupId(1))];
     let parts = |groups, ranges: &[SlotRange]| MapParts {
         epoch: 2,
-        nodes: vec![node(1), node(2)],
+        nodes: vec![node_info(1), node_info(2)],
         meta: group(0, &[2], 2),
         groups,
         draining: vec![],
@@ -189,7 +189,7 @@ fn inconsistent_map_parts_get_specific_errors() {
         assert_eq!(refused(parts), refusal);
     }
     assert!(ShardMap::from_parts(whole).is_ok());
-    let long = NodeInfo { peer_address: "h".repeat(263), ..node(1) };
+    let long = NodeInfo { peer_address: "h".repeat(263), ..node_info(1) };
     let refusal = PlacementError::LongAddress { node: NodeId(1), length: 263 };
     assert_eq!(ShardMap::initial(vec![long], 1), Err(refusal));
 }
@@ -199,7 +199,7 @@ fn inconsistent_map_parts_get_specific_errors() {
 fn meta_group_uses_the_first_nodes_and_the_least_loaded_leader() {
     for count in 1..=5 {
         for groups in 1..=20 {
-            let map = ShardMap::initial(nodes(count), groups).expect("a valid list");
+            let map = ShardMap::initial(node_infos(count), groups).expect("a valid list");
             let first: Vec<NodeId> = map.nodes.iter().map(|node| node.id).take(3).collect();
             assert_eq!(map.meta.members, first);
             let leads = |node: NodeId| {

@@ -57,7 +57,6 @@ impl Raft {
         }
     }
 
-    /// Handles the report that `peer` is unreachable.
     pub(crate) fn handle_peer_down(&mut self, now: Time, peer: NodeId, output: &mut Output) {
         if !self.liveness.record(peer, None) {
             return;
@@ -65,7 +64,7 @@ impl Raft {
         self.forwarding.reset(peer, output);
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => {
-                follower.reads.fail_all(output);
+                follower.forwarded_reads.fail_all(output);
                 if self.config.shared_detector && !self.config.has_bug(Bug::QuietLeaderStays) {
                     self.handle_leader_loss(now, output);
                 }

@@ -47,7 +47,6 @@ impl Raft {
         quorum::reached(self.membership.current(), up) == Some(true)
     }
 
-    /// Asks a member whether it leads.
     pub(crate) fn ask_who_leads(&self, to: NodeId, output: &mut Output) {
         self.send(to, MessageBody::WhoLeads, output);
     }
@@ -73,7 +72,7 @@ impl Raft {
         }
         self.wake(now);
         let Some((leader, sender)) = self.as_leader() else { return };
-        let round = leader.reads.round();
+        let round = leader.reads.latest_round();
         if let Some(peer) = leader.peer_mut(to) {
             sender.send_heartbeat(peer, now, round, output);
         }
@@ -82,7 +81,7 @@ impl Raft {
     fn is_idle(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last_index();
-        // A future voter's report that it has applied the configuration may be lost; heartbeats make it report again.
+        // Keep sending heartbeats until each future voter reports applying the configuration; reports can be lost.
         let awaited = |peer: &Progress| {
             let staged = self.configuration();
             staged.voters_next.contains(&peer.node)

@@ -51,7 +51,7 @@ impl Raft {
     /// Fails the requests that depend on the current role. Call this before the term changes.
     pub(crate) fn leave_role(&mut self, now: Time, output: &mut Output) {
         match &mut self.role {
-            Role::Follower(follower) => follower.reads.fail_all(output),
+            Role::Follower(follower) => follower.forwarded_reads.fail_all(output),
             Role::PreCandidate(_) | Role::Candidate(_) => {}
             Role::Leader(_) => {
                 self.fail_read_rounds(output);

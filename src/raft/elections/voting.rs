@@ -83,24 +83,24 @@ impl Raft {
         let candidacy = Candidacy {
             votes: vec![(own, true)],
             election_at: now + self.random_election_timeout(),
-            transfer: false,
+            is_transfer: false,
         };
         self.role = Role::PreCandidate(candidacy);
-        if quorum::tally(self.membership.current(), &[(own, true)]) == Tally::Won {
+        if quorum::tally_votes(self.membership.current(), &[(own, true)]) == Tally::Won {
             self.become_candidate(now, false, output);
         } else {
             self.request_votes(output);
         }
     }
 
-    fn become_candidate(&mut self, now: Time, transfer: bool, output: &mut Output) {
+    fn become_candidate(&mut self, now: Time, is_transfer: bool, output: &mut Output) {
         assert_eq!(self.doubt(), None, "stands although it may have voted in the next term");
         self.leave_role(now, output);
         let own = self.config.node;
         self.hard_state = HardState { term: self.hard_state.term.next(), vote: Some(own) };
         output.hard_state = Some(self.hard_state);
         let election_at = now + self.random_election_timeout();
-        self.role = Role::Candidate(Candidacy { votes: Vec::new(), election_at, transfer });
+        self.role = Role::Candidate(Candidacy { votes: Vec::new(), election_at, is_transfer });
         let vote = self.message(own, MessageBody::VoteResponse { granted: true });
         output.messages_after_durable.push(vote);
         self.request_votes(output);
@@ -133,7 +133,7 @@ impl Raft {
                 body: MessageBody::PreVote { last_index, last_term },
             }),
             Role::Candidate(candidacy) => {
-                let transfer = candidacy.transfer;
+                let transfer = candidacy.is_transfer;
                 let body = MessageBody::Vote { last_index, last_term, transfer };
                 if self.config.has_bug(Bug::RequestBeforeDurable) {
                     return output.messages.push(self.message(to, body));
@@ -265,7 +265,7 @@ impl Raft {
             return;
         }
         candidacy.record_vote(from, granted);
-        match quorum::tally(
+        match quorum::tally_votes(
             &self.config.election_voters(self.membership.current()),
             &candidacy.votes,
         ) {
@@ -291,7 +291,7 @@ impl Raft {
             return self.become_leader(now, output);
         }
         candidacy.record_vote(from, granted);
-        match quorum::tally(
+        match quorum::tally_votes(
             &self.config.election_voters(self.membership.current()),
             &candidacy.votes,
         ) {
@@ -318,7 +318,7 @@ impl Raft {
             durable_index: Index::ZERO,
             transfer: None,
             quiescent: false,
-            quorum_grace: Micros(0),
+            check_quorum_grace: Micros(0),
             lease: LeaderLease::default(),
             reads: ReadRounds::default(),
             read_targets: ReadTargets::default(),

@@ -28,7 +28,7 @@ pub enum Fitness {
 }
 
 impl Fitness {
-    /// When a log write that began at `began` counts as stalled. By then an election costs less than waiting.
+    /// Returns when a log write started at `began` counts as stalled. By then an election costs less than waiting.
     pub fn stalls_at(began: Time, election_timeout: Micros) -> Time {
         began + election_timeout
     }
@@ -38,7 +38,7 @@ impl Fitness {
         stalled + Micros(UNFIT_ELECTION_TIMEOUTS * election_timeout.0)
     }
 
-    /// Whether a message is to be dropped as if it were lost.
+    /// Returns whether a replica at this fitness level drops the message, as if the network had lost it.
     #[inline]
     pub fn declines(self, body: &MessageBody) -> bool {
         let has_command = |it: &Entry| it.kind == EntryKind::Command && !it.payload.is_empty();

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 use sunstar_base::{Micros, Time};
 
-/// A window grows to at most this multiple of the bytes that were seen in flight.
+/// The flow-control window grows to at most this multiple of the bytes observed in flight.
 const GROWTH_FACTOR_MAX: u64 = 3;
 
 /// The limit of unacknowledged bytes on one link.
@@ -18,16 +18,16 @@ const GROWTH_FACTOR_MAX: u64 = 3;
 pub struct Window {
     bytes_range: RangeInclusive<u64>,
     election_timeout: Micros,
-    /// The current limit, always within `range`.
+    /// The current limit on bytes in flight, always within `bytes_range`.
     limit_bytes: u64,
     /// The estimated round-trip time of the link without queueing.
     round_trip: Micros,
-    /// When an acknowledgement last set `bytes`.
+    /// When an acknowledgement last set `limit_bytes`.
     updated_at: Time,
 }
 
 impl Window {
-    /// A window that stays within `range`, and begins at its low end.
+    /// Creates a flow-control window whose limit stays within `range` and starts at its minimum.
     pub fn new(range: RangeInclusive<u64>, election_timeout: Micros) -> Self {
         let (limit_bytes, round_trip) = (*range.start(), election_timeout);
         Self { bytes_range: range, election_timeout, limit_bytes, round_trip, updated_at: Time(0) }

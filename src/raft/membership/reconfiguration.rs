@@ -87,11 +87,11 @@ impl Raft {
     /// not promoted, and its recovery may be waiting for a voter that is down.
     pub fn is_member_in_doubt(&self, node: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        leader.peer(node).is_some_and(|peer| peer.is_provisional)
+        leader.peer(node).is_some_and(|peer| peer.quorum_excluded)
     }
 
     pub(crate) fn check_target(&self, target: &Configuration) -> Result<(), ReconfigureError> {
-        self.check_may_change(|current| {
+        self.check_may_reconfigure(|current| {
             current.is_staged()
                 && target.voters != current.voters
                 && target.voters != current.voters_next
@@ -109,7 +109,7 @@ impl Raft {
     }
 
     /// Checks that a membership change may start. `staged_other` returns whether a pending change conflicts with it.
-    pub(crate) fn check_may_change(
+    pub(crate) fn check_may_reconfigure(
         &self,
         staged_other: impl Fn(&Configuration) -> bool,
     ) -> Result<(), ReconfigureError> {
@@ -144,7 +144,7 @@ impl Raft {
             return;
         }
         if self.configuration().is_joint() {
-            // A new entry could cost a transfer's target its election, so the new leader completes the change instead.
+            // During a leadership transfer, stay joint: a new entry could make the target lose its election.
             if self.transfer_target().is_none() {
                 self.leave_joint(now, output);
             } else {

@@ -60,7 +60,7 @@ impl Raft {
         output: &mut Output,
     ) -> Result<(Term, Index), ReconfigureError> {
         // A pending promotion does not block the replacement, because it may be waiting for this very node.
-        self.check_may_change(|_| false)?;
+        self.check_may_reconfigure(|_| false)?;
         let current = self.configuration();
         if !current.is_member(node) || current.incarnation_of(node) == Some(incarnation) {
             return Err(ReconfigureError::NoChange);
@@ -124,18 +124,18 @@ impl Configuration {
 mod tests {
     use super::*;
 
-    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    fn node_ids(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 
     #[test]
     fn only_a_replaced_voter_is_staged_for_promotion() {
-        let (voters, learners) = (nodes(&[1, 2, 3]), nodes(&[4]));
+        let (voters, learners) = (node_ids(&[1, 2, 3]), node_ids(&[4]));
         let current = Configuration { voters, learners, ..Configuration::default() };
         let voter = current.with_replacement(NodeId(2), Incarnation(7));
         assert_eq!(voter.check(), Ok(()));
         let lists = (&voter.voters, &voter.learners, &voter.voters_next);
-        assert_eq!(lists, (&nodes(&[1, 3]), &nodes(&[2, 4]), &nodes(&[1, 2, 3])));
+        assert_eq!(lists, (&node_ids(&[1, 3]), &node_ids(&[2, 4]), &node_ids(&[1, 2, 3])));
         let again = voter.with_replacement(NodeId(2), Incarnation(8));
         assert_eq!(again, Configuration { incarnations: again.incarnations.clone(), ..voter });
         assert_eq!(again.incarnation_of(NodeId(2)), Some(Incarnation(8)));
@@ -146,16 +146,17 @@ mod tests {
     #[test]
     fn replacement_preserves_a_staged_change() {
         let lists = |waits: &[u64], learners: &[u64]| {
-            let (voters, learners) = (nodes(&[1, 2, 3]), nodes(learners));
-            let voters_next = nodes(waits);
+            let (voters, learners) = (node_ids(&[1, 2, 3]), node_ids(learners));
+            let voters_next = node_ids(waits);
             let staged = Configuration { voters, learners, voters_next, ..Default::default() };
             assert_eq!(staged.check(), Ok(()));
             let replaced = staged.with_replacement(NodeId(2), Incarnation(7));
             assert_eq!(replaced.check(), Ok(()));
             (replaced.voters, replaced.learners, replaced.voters_next)
         };
-        let replaced =
-            |learners: &[u64], next: &[u64]| (nodes(&[1, 3]), nodes(learners), nodes(next));
+        let replaced = |learners: &[u64], next: &[u64]| {
+            (node_ids(&[1, 3]), node_ids(learners), node_ids(next))
+        };
         assert_eq!(lists(&[2], &[]), replaced(&[2], &[2]));
         assert_eq!(lists(&[1, 2, 4], &[4]), replaced(&[2, 4], &[1, 2, 4]));
         assert_eq!(lists(&[1, 3], &[2]), replaced(&[2], &[1, 3]));

@@ -166,7 +166,7 @@ impl Configuration {
 mod tests {
     use super::*;
 
-    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    fn node_ids(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 
@@ -176,7 +176,7 @@ mod tests {
         for (voters, learners) in
             [(&[4, 5, 6][..], &[][..]), (&[1, 2, 4], &[]), (&[2, 3, 4], &[1]), (&[3, 7], &[1, 9])]
         {
-            let (voters, learners) = (nodes(voters), nodes(learners));
+            let (voters, learners) = (node_ids(voters), node_ids(learners));
             let target = Configuration { voters, learners, ..Configuration::default() };
             let staged = current.catch_up_config(&target);
             assert_eq!(staged.check(), Ok(()), "{staged:?}");

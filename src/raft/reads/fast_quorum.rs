@@ -41,14 +41,14 @@ impl Raft {
     /// Sends the next read round to all followers, if the choice of the fastest has expired or is no longer a quorum.
     pub(crate) fn refresh_read_targets(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let ReadTargets::Fastest { nodes, until, .. } = &leader.read_targets else { return };
+        let ReadTargets::Fastest { nodes, expires_at, .. } = &leader.read_targets else { return };
         let counts = |node| {
-            let is_certain = || leader.peer(node).is_some_and(|peer| !peer.is_provisional);
+            let is_certain = || leader.peer(node).is_some_and(|peer| !peer.quorum_excluded);
             node == self.config.node
                 || nodes.contains(&node) && is_certain() && !self.liveness.is_down(node)
         };
-        if now >= *until || quorum::reached(self.membership.current(), counts) != Some(true) {
-            leader.read_targets = ReadTargets::All { first_round: leader.reads.round() + 1 };
+        if now >= *expires_at || quorum::reached(self.membership.current(), counts) != Some(true) {
+            leader.read_targets = ReadTargets::All { first_round: leader.reads.latest_round() + 1 };
         }
     }
 
@@ -65,8 +65,8 @@ impl Raft {
         let answered = leader.peers.iter().filter(|peer| peer.round_acknowledged >= round);
         leader.read_targets = ReadTargets::Fastest {
             nodes: answered.map(|peer| peer.node).filter(|&node| members.is_voter(node)).collect(),
-            first_round: leader.reads.round() + 1,
-            until: begun_at + self.config.heartbeat_interval,
+            first_round: leader.reads.latest_round() + 1,
+            expires_at: begun_at + self.config.heartbeat_interval,
         };
     }
 
@@ -76,7 +76,7 @@ impl Raft {
             return;
         }
         let Some((leader, sender)) = self.as_leader() else { return };
-        let round = leader.reads.round();
+        let round = leader.reads.latest_round();
         let asked =
             std::mem::replace(&mut leader.read_targets, ReadTargets::All { first_round: round });
         for peer in leader.peers.iter_mut().filter(|peer| !asked.includes(peer.node)) {

@@ -40,7 +40,7 @@ impl Raft {
     /// Whether this replica is a leader with a valid lease, and so can serve reads without contacting a quorum.
     pub fn holds_lease(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let holds = now < leader.lease.until && self.has_committed_in_term();
+        let holds = now < leader.lease.expires_at && self.has_committed_in_term();
         let transferred = leader.lease.revoked || leader.transfer.is_some();
         holds && (!transferred || self.config.has_bug(Bug::LeaseKeptOnTransfer))
     }
@@ -55,7 +55,7 @@ impl Raft {
         // Rule: a lease expires no later than the voters' promises. Otherwise reads could miss a new leader's writes.
         assert!(until <= begun_at + self.config.election_timeout, "a lease outlasts its promises");
         if let Role::Leader(leader) = &mut self.role {
-            leader.lease.until = leader.lease.until.max(until);
+            leader.lease.expires_at = leader.lease.expires_at.max(until);
         }
     }
 
@@ -67,8 +67,8 @@ impl Raft {
     /// With leases, promises leader `to` not to help elect another node for one election timeout.
     pub(crate) fn renew_vote_promise(&mut self, now: Time, to: NodeId) {
         if self.config.lease.is_some() {
-            let until = (now + self.config.election_timeout).max(self.vote_promise.until);
-            self.vote_promise = VotePromise { leader: Some(to), until };
+            let expires_at = (now + self.config.election_timeout).max(self.vote_promise.expires_at);
+            self.vote_promise = VotePromise { leader: Some(to), expires_at };
         }
     }
 
@@ -82,13 +82,13 @@ impl Raft {
         let free = self.config.has_bug(Bug::LeaseNeedsNoPromise);
         request
             && !free
-            && now < self.vote_promise.until
+            && now < self.vote_promise.expires_at
             && self.vote_promise.leader != Some(message.from)
     }
 
     /// Returns until when a leader's lease forbids this replica to campaign, or `None` if it is free to.
     pub(crate) fn vote_withheld_until(&self, now: Time) -> Option<Time> {
         let free = self.config.has_bug(Bug::LeaseNeedsNoPromise);
-        Some(self.vote_promise.until).filter(|&until| now < until && !free)
+        Some(self.vote_promise.expires_at).filter(|&until| now < until && !free)
     }
 }

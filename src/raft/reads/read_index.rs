@@ -44,7 +44,6 @@ impl Raft {
         }
     }
 
-    /// Whether an entry of this term is committed.
     pub(crate) fn has_committed_in_term(&self) -> bool {
         self.log.matches(self.log.commit_index(), self.hard_state.term)
     }
@@ -66,7 +65,7 @@ impl Raft {
         self.refresh_read_targets(now);
         let index = self.commit_upper_bound();
         let Some((leader, sender)) = self.as_leader() else { return };
-        let round = leader.reads.begin(now, index, origin);
+        let round = leader.reads.begin_round(now, index, origin);
         for peer in leader.peers.iter_mut().filter(|peer| leader.read_targets.includes(peer.node)) {
             sender.send_heartbeat(peer, now, round, output);
         }
@@ -77,7 +76,7 @@ impl Raft {
     pub(crate) fn resend_read_round(&mut self, now: Time, output: &mut Output) {
         let Some((leader, sender)) = self.as_leader() else { return };
         if let Some(awaited) = leader.reads.awaited_round() {
-            let round = leader.reads.round();
+            let round = leader.reads.latest_round();
             for peer in leader.peers.iter_mut().filter(|p| p.round_acknowledged < awaited) {
                 sender.send_heartbeat(peer, now, round, output);
             }
@@ -90,7 +89,7 @@ impl Raft {
     /// Otherwise a delayed response could let a deposed leader serve a stale read (etcd#20418).
     pub(crate) fn confirm_reads(&mut self, output: &mut Output) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let (own, current) = (self.config.node, leader.reads.round());
+        let (own, current) = (self.config.node, leader.reads.latest_round());
         let reached = |round: fn(&Progress) -> u64| {
             let of = |node| match leader.peer(node) {
                 Some(peer) => round(peer),
@@ -104,7 +103,7 @@ impl Raft {
         let promised = reached(|peer| peer.lease_round);
         let committed = self.log.commit_index();
         let is_known = |read: &PendingRead| read.round <= confirmed && read.index <= committed;
-        while let Some(read) = self.take_read(is_known) {
+        while let Some(read) = self.pop_read_if(is_known) {
             if promised.is_some_and(|promised| read.round <= promised) {
                 self.renew_lease(read.begun_at);
             }
@@ -115,12 +114,12 @@ impl Raft {
 
     /// Fails all pending reads when the leader steps down. Call this before the term changes.
     pub(crate) fn fail_read_rounds(&mut self, output: &mut Output) {
-        while let Some(read) = self.take_read(|_| true) {
+        while let Some(read) = self.pop_read_if(|_| true) {
             self.finish_read(&read, false, output);
         }
     }
 
-    fn take_read(&mut self, wanted: impl Fn(&PendingRead) -> bool) -> Option<PendingRead> {
+    fn pop_read_if(&mut self, wanted: impl Fn(&PendingRead) -> bool) -> Option<PendingRead> {
         let Role::Leader(leader) = &mut self.role else { return None };
         leader.reads.pending.pop_front_if(|read| wanted(read))
     }
@@ -159,7 +158,7 @@ impl Raft {
         let request = self.last_read_id;
         let hangs = self.config.has_bug(Bug::LostForwardedReadHangs);
         let deadline = if hangs { NEVER } else { now + self.config.election_timeout };
-        follower.reads.push(request, context, deadline);
+        follower.forwarded_reads.push(request, context, deadline);
         self.send_leader_request(leader, MessageBody::ReadIndex { request }, output);
         Ok(())
     }
@@ -194,7 +193,7 @@ impl Raft {
         if follower.leader != Some(from) {
             return;
         }
-        let Some(context) = follower.reads.take(request) else { return };
+        let Some(context) = follower.forwarded_reads.take(request) else { return };
         match index {
             Some(index) => output.reads.push(ReadState { context, index }),
             None => output.reads_failed.push(context),

@@ -67,24 +67,23 @@ impl Raft {
         self.recovery.as_ref().map(|state| state.possible_loss)
     }
 
-    /// Starts a follower's recovery from possible data loss.
     pub(crate) fn begin_recovery(&mut self, now: Time, doubt: Doubt) {
         let drawn = self.random.u64(1..);
-        let request = self.id_source.as_ref().map_or(drawn, RequestIdSource::survey_id);
+        let request = self.id_source.as_ref().map_or(drawn, RequestIdSource::recovery_query_id);
         let needs_new_id =
             self.id_source.is_some() && !self.config.has_bug(Bug::SurveyKeepsItsNumber);
         let first =
             (self.log.base_index() == Index::ZERO).then(|| self.membership.at_index(Index::ZERO));
-        let founders = first.map(|first| first.voters.clone()).unwrap_or_default();
+        let initial_voters = first.map(|first| first.voters.clone()).unwrap_or_default();
         self.recovery =
-            Some(Recovery { needs_new_id, founders, ..Recovery::new(now, doubt, request) });
+            Some(Recovery { needs_new_id, initial_voters, ..Recovery::new(now, doubt, request) });
     }
 
     /// Starts recovery because the log lacks entries that this replica has acknowledged to the leader.
     pub(crate) fn handle_lost_entries(&mut self, now: Time) {
         if !self.may_have_lost_data() && !self.config.has_bug(Bug::LossGoesUnnoticed) {
             self.begin_recovery(now, Doubt::Votes);
-            self.recovery.as_mut().expect("just begun").is_unreported = true;
+            self.recovery.as_mut().expect("just begun").is_loss_unreported = true;
         }
     }
 
@@ -95,7 +94,7 @@ impl Raft {
     #[inline]
     pub fn take_noticed_loss(&mut self) -> Option<Doubt> {
         let state = self.recovery.as_mut()?;
-        take(&mut state.is_unreported).then_some(state.possible_loss)
+        take(&mut state.is_loss_unreported).then_some(state.possible_loss)
     }
 
     /// Whether this replica may have lost data, and so must count in no quorum.
@@ -104,7 +103,7 @@ impl Raft {
     }
 
     /// Returns when a replica that may have lost data next queries its peers' terms (`Survey`).
-    pub(crate) fn survey_deadline(&self) -> Time {
+    pub(crate) fn recovery_query_deadline(&self) -> Time {
         let Some(state) = &self.recovery else { return NEVER };
         // A joining replica knows no peer to ask until a leader contacts it.
         let knows_any = self.leader().is_some() || !self.configuration().voters.is_empty();
@@ -112,31 +111,31 @@ impl Raft {
     }
 
     /// Sends a recovery query (`Survey`) to each peer whose response is still needed, if the retry timer has expired.
-    pub(crate) fn send_due_surveys(&mut self, now: Time, output: &mut Output) {
+    pub(crate) fn send_recovery_queries(&mut self, now: Time, output: &mut Output) {
         let next = now + self.config.election_timeout;
         let Some(state) = self.recovery.as_mut().filter(|it| it.retry_at <= now) else { return };
         state.retry_at = next;
         self.look_for_leader(now, output);
         let Some(state) = &self.recovery else { return };
-        let wanted = |voter: &NodeId| !state.has_term_of(*voter);
+        let wanted = |voter: &NodeId| !state.is_done_with_voter(*voter);
         let voters = self.membership.current().other_voters(self.config.node);
         let unheard: Vec<NodeId> = voters.filter(wanted).collect();
         let leader =
             self.leader().filter(|leader| !self.has_catch_up_target() && !unheard.contains(leader));
         for peer in unheard.into_iter().chain(leader) {
-            self.send_survey(peer, output);
+            self.send_recovery_query(peer, output);
         }
     }
 
     /// Queries a new leader's last entry, and ends the recovery from data loss once that is safe. Runs after every step.
     pub(crate) fn advance_recovery(&mut self, now: Time, output: &mut Output) {
-        self.restart_survey(now);
+        self.restart_recovery_query(now);
         let (leader, term, has_target) =
             (self.leader(), self.hard_state.term, self.has_catch_up_target());
         let Some(state) = &mut self.recovery else { return };
         if let Some(leader) = leader.filter(|_| !has_target && state.leader_asked_term < term) {
             state.leader_asked_term = term;
-            self.send_survey(leader, output);
+            self.send_recovery_query(leader, output);
         }
         if self.is_bootstrapping() {
             self.end_recovery(now, output);
@@ -161,19 +160,19 @@ impl Raft {
         let Some(state) = &self.recovery else { return };
         if self.has_catch_up_target()
             && !self.is_term_recovered()
-            && self.knows_terms_except(&state.lost_term_voters)
+            && self.has_voter_terms_except(&state.lost_term_voters)
         {
             let state = self.recovery.as_mut().expect("seen above");
             state.skipped_voters.clone_from(&state.lost_term_voters);
-            state.intact_voters.clear();
+            state.intact_term_voters.clear();
             state.request_id = state.request_id.wrapping_add(1).max(UNSOLICITED_ID + 1);
             (state.catch_up_target, state.retry_at) = (None, now);
         }
     }
 
     /// Whether a quorum has reported intact terms, and all other voters are among `exceptions`.
-    fn knows_terms_except(&self, exceptions: &[NodeId]) -> bool {
-        let Some(Recovery { intact_voters: certain, .. }) = &self.recovery else {
+    fn has_voter_terms_except(&self, exceptions: &[NodeId]) -> bool {
+        let Some(Recovery { intact_term_voters: certain, .. }) = &self.recovery else {
             return true;
         };
         let members = self.membership.current();
@@ -184,57 +183,62 @@ impl Raft {
     }
 
     /// Restarts the query for peers' terms once a leader is known, with a request ID derived from the leader's messages.
-    fn restart_survey(&mut self, now: Time) {
+    fn restart_recovery_query(&mut self, now: Time) {
         let Some(identity) = self.id_source.as_ref().filter(|_| self.leader().is_some()) else {
             return;
         };
         if let Some(state) = self.recovery.as_mut().filter(|state| state.needs_new_id) {
-            // Reports of blank disks are kept, so that a founding member that missed the first election can still use them.
-            let (founders, blank_voters) =
-                (take(&mut state.founders), take(&mut state.blank_voters));
-            let anew = Recovery::new(now, state.possible_loss, identity.survey_id());
-            *state =
-                Recovery { is_unreported: state.is_unreported, founders, blank_voters, ..anew };
+            // Keep the voters that reported an empty disk: an initial voter that missed the first election needs them.
+            let (initial_voters, blank_disk_voters) =
+                (take(&mut state.initial_voters), take(&mut state.blank_disk_voters));
+            let anew = Recovery::new(now, state.possible_loss, identity.recovery_query_id());
+            *state = Recovery {
+                is_loss_unreported: state.is_loss_unreported,
+                initial_voters,
+                blank_disk_voters,
+                ..anew
+            };
         }
     }
 
     /// Resends a recovery query (`Survey`) that the reset of the connection to `peer` may have lost.
-    pub(crate) fn survey_after_reset(&mut self, peer: NodeId, output: &mut Output) {
+    pub(crate) fn requery_after_reset(&mut self, peer: NodeId, output: &mut Output) {
         if let Some(state) = &mut self.recovery {
-            state.surveyed_requesters.retain(|asked| *asked != peer);
+            state.peers_queried_back.retain(|asked| *asked != peer);
         }
-        self.resend_survey(peer, output);
+        self.resend_recovery_query(peer, output);
     }
 
     /// Sends a recovery query (`Survey`) to a peer whose own query shows that it has become reachable.
-    fn survey_requester(&mut self, peer: NodeId, output: &mut Output) {
+    fn send_reciprocal_query(&mut self, peer: NodeId, output: &mut Output) {
         let unheard = self.unheard().any(|voter| voter == peer);
         if let Some(state) =
-            self.recovery.as_mut().filter(|it| !it.surveyed_requesters.contains(&peer))
+            self.recovery.as_mut().filter(|it| !it.peers_queried_back.contains(&peer))
             && unheard
         {
-            state.surveyed_requesters.push(peer);
-            self.send_survey(peer, output);
+            state.peers_queried_back.push(peer);
+            self.send_recovery_query(peer, output);
         }
     }
 
-    fn resend_survey(&mut self, peer: NodeId, output: &mut Output) {
+    fn resend_recovery_query(&mut self, peer: NodeId, output: &mut Output) {
         let voter = self.membership.current().is_voter(peer);
-        let unheard = self.recovery.as_ref().is_some_and(|it| voter && !it.has_term_of(peer));
+        let unheard =
+            self.recovery.as_ref().is_some_and(|it| voter && !it.is_done_with_voter(peer));
         let wanted = self.leader() == Some(peer) && !self.has_catch_up_target();
         if self.may_have_lost_data() && (unheard || wanted) {
-            self.send_survey(peer, output);
+            self.send_recovery_query(peer, output);
         }
     }
 
     /// Reports this replica's term and log to a peer that may have lost data. The response waits until both are durable.
-    pub(crate) fn handle_survey(&mut self, from: NodeId, request: u64, output: &mut Output) {
+    pub(crate) fn report_state(&mut self, from: NodeId, request: u64, output: &mut Output) {
         let leads = matches!(self.role, Role::Leader(_));
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer_mut(from)
         {
             // Mark the follower as recovering, so that even an idle group keeps sending heartbeats until it is repaired.
-            peer.is_provisional = true;
+            peer.quorum_excluded = true;
         }
         let last = (self.log.last_term(), self.log.last_index());
         let (certain, blank) = match self.doubt() {
@@ -246,11 +250,11 @@ impl Raft {
         let standing = Standing { certain, blank, last: leads.then_some(last) };
         let body = MessageBody::SurveyResponse { request, standing };
         output.messages_after_durable.push(self.message(from, body));
-        self.survey_requester(from, output);
+        self.send_reciprocal_query(from, output);
     }
 
-    /// Records a response to this replica's `Survey`. `term` is the sender's, and was already adopted if higher.
-    pub(crate) fn handle_survey_response(
+    /// Records a response to this replica's recovery query. `term` is the sender's, already adopted if higher.
+    pub(crate) fn handle_recovery_response(
         &mut self,
         now: Time,
         (from, term): (NodeId, Term),
@@ -259,8 +263,8 @@ impl Raft {
         output: &mut Output,
     ) {
         if request == UNSOLICITED_ID {
-            // An unsolicited response does not count, but the request to its sender may have been lost, so it is resent.
-            self.resend_survey(from, output);
+            // Ignore an unsolicited response, but resend the recovery query, which its sender may have missed.
+            self.resend_recovery_query(from, output);
             return self.campaign_if_preferred(now, output);
         }
         let any = self.config.has_bug(Bug::AnySurveyCounts);
@@ -278,17 +282,17 @@ impl Raft {
         }
     }
 
-    fn send_survey(&mut self, to: NodeId, output: &mut Output) {
+    fn send_recovery_query(&mut self, to: NodeId, output: &mut Output) {
         let Some(state) = &self.recovery else { return };
         let body = MessageBody::Survey { request: state.request_id };
         match state.possible_loss {
             Doubt::Entries => self.send_leader_request(to, body, output),
-            // Send at once: the restart counter was lost with the stored vote, so a disk write cannot make the ID unique.
+            // Send at once: the restart counter was lost with the vote, so no write can make the request ID unique.
             Doubt::Votes | Doubt::Blank => self.send(to, body, output),
         }
     }
 
-    /// Whether the leader of this term has said where its log ends.
+    /// Returns whether the current term's leader has reported its last entry, which recovery must reach.
     fn has_catch_up_target(&self) -> bool {
         let target = self.recovery.as_ref().and_then(|state| state.catch_up_target);
         target.is_some_and(|target| target.leader_term == self.hard_state.term)
@@ -298,8 +302,8 @@ impl Raft {
     fn is_term_recovered(&self) -> bool {
         let Some(state) = &self.recovery else { return true };
         let mut voters = self.membership.current().other_voters(self.config.node);
-        voters.all(|voter| state.has_term_of(voter))
-            || self.knows_terms_except(&state.skipped_voters)
+        voters.all(|voter| state.is_done_with_voter(voter))
+            || self.has_voter_terms_except(&state.skipped_voters)
             || self.config.has_bug(Bug::DoubtNeedsNoSurvey)
     }
 
@@ -326,8 +330,8 @@ impl Raft {
     fn is_bootstrapping(&self) -> bool {
         let Some(state) = &self.recovery else { return false };
         let (own, members) = (self.config.node, self.membership.current());
-        let is_blank = |voter: NodeId| voter == own || state.blank_voters.contains(&voter);
-        let founders = &state.founders;
+        let is_blank = |voter: NodeId| voter == own || state.blank_disk_voters.contains(&voter);
+        let founders = &state.initial_voters;
         // A sole founder has no peer to ask, but a non-zero term shows that the group already exists.
         let founds = founders.contains(&own)
             && founders.iter().copied().all(is_blank)
@@ -342,8 +346,9 @@ impl Raft {
     pub fn unheard(&self) -> impl Iterator<Item = NodeId> + '_ {
         let voters = self.membership.current().other_voters(self.config.node);
         voters.filter(|voter| {
-            let heard =
-                |state: &Recovery| state.has_term_of(*voter) || state.blank_voters.contains(voter);
+            let heard = |state: &Recovery| {
+                state.is_done_with_voter(*voter) || state.blank_disk_voters.contains(voter)
+            };
             self.recovery.as_ref().is_some_and(|state| !heard(state))
         })
     }

@@ -51,7 +51,7 @@ impl Raft {
         let node = self.config.node;
         let mut configuration =
             Configuration::new(voters.iter().copied()).with_incarnations_of(self.configuration());
-        // The log may end at a configuration that still names an earlier disk of this node.
+        // Use this node's current incarnation (disk), as the last configuration may still name an earlier one.
         if let Some(named) = configuration.incarnations.iter_mut().find(|named| named.0 == node) {
             named.1 = self.config.incarnation.unwrap_or(named.1);
         }

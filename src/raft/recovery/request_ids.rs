@@ -39,7 +39,7 @@ impl Raft {
             return;
         };
         identity.ids_chosen = true;
-        self.last_read_id = hash_words([identity.digest, now.0]) >> u32::BITS << RUN_ID_SHIFT;
+        self.last_read_id = hash_words([identity.state_hash, now.0]) >> u32::BITS << RUN_ID_SHIFT;
         self.forwarding.set_first_id(self.last_read_id);
     }
 
@@ -66,18 +66,18 @@ impl Raft {
             return output.messages.push(request);
         }
         unrecorded.held_requests.push(request);
-        // A message to this replica itself signals when the write is durable. Send one per request, since some may be lost.
+        // A self-addressed message signals that the hard state is durable. Send one per request, as some may be lost.
         let token = MessageBody::Survey { request: unrecorded.sync_id };
         output.messages_after_durable.push(self.message(self.config.node, token));
         self.id_source.as_mut().expect("it was unrecorded").request_gate = Some(unrecorded);
     }
 
     /// Sends the delayed requests once this replica's message to itself shows that the new hard state is durable.
-    pub(crate) fn handle_durability_token(&mut self, token: u64, output: &mut Output) {
+    pub(crate) fn handle_hard_state_synced(&mut self, token: u64, output: &mut Output) {
         self.release_requests_if(|unrecorded| unrecorded.sync_id == token, output);
     }
 
-    /// Releases the held requests if an entry of a new `term` is durable, since a restart then derives different IDs.
+    /// Sends the delayed requests if an entry of a new `term` is durable: a restart can then not reuse their IDs.
     pub(crate) fn handle_durable_term(&mut self, term: Term, output: &mut Output) {
         self.release_requests_if(|unrecorded| term > unrecorded.initial.term, output);
     }

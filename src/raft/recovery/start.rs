@@ -65,7 +65,7 @@ impl Raft {
             membership,
             liveness: Liveness::default(),
             vote_promise,
-            contacts: NonMemberContacts::default(),
+            non_member_contacts: NonMemberContacts::default(),
             recovery: None,
             id_source: None,
             last_read_id: 0,

@@ -25,7 +25,7 @@ impl Raft {
     /// # Panics
     /// If `lengths` does not end with the log, or `first` is committed.
     pub fn leave_on_disk(&mut self, first: Index, lengths: &[usize]) {
-        self.log.leave_on_disk(first, lengths);
+        self.log.mark_payloads_on_disk(first, lengths);
     }
 
     /// The entries whose payloads are yet to be loaded.

@@ -47,7 +47,7 @@ impl Raft {
         }
         let others = self.membership.current().other_members(self.config.node);
         for other in others.filter(|&other| other != leader) {
-            let message = self.message(other, self.acknowledgement(match_index));
+            let message = self.message(other, self.append_response(match_index));
             if leader == self.config.node {
                 // The leader broadcasts only after its own write is durable, so the message need not wait.
                 output.messages.push(message);

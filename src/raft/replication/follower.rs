@@ -40,18 +40,18 @@ impl Raft {
         // Rule: the entry before the new ones must match. Otherwise two logs could share an entry but differ before it,
         // which violates Log Matching.
         if !self.log.matches(previous_index, previous_term) {
-            if (Index(1)..=self.follower().heartbeat_commit).contains(&previous_index) {
+            if (Index(1)..=self.follower_state().heartbeat_commit).contains(&previous_index) {
                 self.handle_lost_entries(now);
             }
             return self.reject_append(from, previous_index, previous_term, output);
         }
         let proven_index = previous_index.plus(entries.len() as u64);
         let proven_term = entries.last().map_or(previous_term, |entry| entry.term);
-        if !self.append_new(entries, output) {
+        if !self.append_new_entries(entries, output) {
             return;
         }
         assert!(self.log.matches(proven_index, proven_term), "logs differ at {proven_index}");
-        let follower = self.follower();
+        let follower = self.follower_state();
         follower.verified_index = follower.verified_index.max(proven_index);
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
@@ -80,7 +80,7 @@ impl Raft {
         if commit_index > self.log.last_index() {
             self.handle_lost_entries(now);
         }
-        let follower = self.follower();
+        let follower = self.follower_state();
         follower.heartbeat_commit = follower.heartbeat_commit.max(commit_index);
         // A heartbeat commits only entries that this replica has acknowledged. But a rolled-back disk may hold an earlier
         // leader's entries at those indexes, unless an append has proven a match or the log ends in the current term.
@@ -121,7 +121,7 @@ impl Raft {
     }
 
     /// Returns the follower state. Call this only after `accept_leader` has succeeded.
-    fn follower(&mut self) -> &mut Follower {
+    fn follower_state(&mut self) -> &mut Follower {
         let Role::Follower(follower) = &mut self.role else {
             unreachable!("it follows the sender")
         };
@@ -131,7 +131,7 @@ impl Raft {
     /// Appends the entries that the log lacks. Returns false, changing nothing, if timestamps would decrease.
     ///
     /// Rule: the log is truncated only at a conflicting term. Otherwise a delayed append could delete acknowledged entries.
-    fn append_new(&mut self, entries: Vec<Entry>, output: &mut Output) -> bool {
+    fn append_new_entries(&mut self, entries: Vec<Entry>, output: &mut Output) -> bool {
         let always = self.config.has_bug(Bug::TruncatesWithoutConflict);
         let known = |entry: &Entry| !always && self.log.matches(entry.index, entry.term);
         let new_from = entries.iter().position(|entry| !known(entry));
@@ -160,7 +160,7 @@ impl Raft {
     pub(crate) fn acknowledge(&self, to: NodeId, match_index: Index, output: &mut Output) {
         let last = self.log.last_index();
         assert!(match_index <= last, "acknowledges {match_index}, but the log ends at {last}");
-        let response = self.message(to, self.acknowledgement(match_index));
+        let response = self.message(to, self.append_response(match_index));
         if self.config.has_bug(Bug::AckBeforeDurable) {
             return output.messages.push(response);
         }
@@ -169,8 +169,7 @@ impl Raft {
         self.broadcast_ack(to, match_index, output);
     }
 
-    /// Builds the `AppendResponse` that acknowledges the log up to `match_index`.
-    pub(crate) fn acknowledgement(&self, match_index: Index) -> MessageBody {
+    pub(crate) fn append_response(&self, match_index: Index) -> MessageBody {
         let (provisional, partial) =
             (self.is_excluded_from_quorums(), !self.state_reached_config());
         MessageBody::AppendResponse { match_index, provisional, partial }

@@ -11,28 +11,25 @@ use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
 use crate::state::{ClockSample, HeartbeatAction, Raft, Role, persist_entry, quorum};
 use crate::types::{Bug, Entry, EntryKind, MessageBody, Output, ProposeError, SnapshotRequest};
 
-/// The fields of `MessageBody::HeartbeatResponse`.
 pub(crate) struct HeartbeatAck {
     pub(crate) round: u64,
     pub(crate) commit_index: Index,
-    pub(crate) promise: Micros,
-    pub(crate) clock: Time,
-    pub(crate) provisional: bool,
+    pub(crate) lease_duration: Micros,
+    pub(crate) time: Time,
+    pub(crate) quorum_excluded: bool,
 }
 
-/// The fields of `MessageBody::AppendResponse`.
 pub(crate) struct AppendAck {
     pub(crate) match_index: Index,
-    pub(crate) provisional: bool,
-    pub(crate) state_lags: bool,
+    pub(crate) quorum_excluded: bool,
+    pub(crate) apply_lags: bool,
 }
 
-/// The fields of `MessageBody::AppendReject`.
 pub(crate) struct AppendRejection {
     pub(crate) rejected_index: Index,
     pub(crate) hint_index: Index,
     pub(crate) hint_term: Term,
-    pub(crate) provisional: bool,
+    pub(crate) recovering: bool,
 }
 
 impl Raft {
@@ -155,10 +152,10 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        AppendAck { match_index, provisional, state_lags }: AppendAck,
+        AppendAck { match_index, quorum_excluded, apply_lags }: AppendAck,
         output: &mut Output,
     ) {
-        let counts = !provisional || self.config.has_bug(Bug::ProvisionalAcksCount);
+        let counts = !quorum_excluded || self.config.has_bug(Bug::ProvisionalAcksCount);
         if counts {
             self.record_peer_ack(from, match_index, output);
         }
@@ -170,7 +167,7 @@ impl Raft {
         }
         peer.record_response(now, !counts);
         let advanced = counts && peer.count_ack(match_index);
-        if counts && !state_lags {
+        if counts && !apply_lags {
             peer.state_ready_index = peer.state_ready_index.max(match_index);
         }
         peer.acknowledge(now, match_index, sender.log.min_previous_index());
@@ -192,17 +189,17 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        AppendRejection { rejected_index, hint_index, hint_term, provisional }: AppendRejection,
+        AppendRejection { rejected_index, hint_index, hint_term, recovering }: AppendRejection,
         output: &mut Output,
     ) {
         let Some((leader, sender)) = self.as_leader() else { return };
         let Some(peer) = leader.peer_mut(from) else { return };
-        peer.record_response(now, provisional);
+        peer.record_response(now, recovering);
         let resume_after = sender.log.last_possible_match(hint_index, hint_term);
         if sender.config.has_bug(Bug::RefusalBelowMatch) {
             peer.next_index = resume_after.next();
         }
-        if provisional {
+        if recovering {
             peer.lower_match_index(resume_after);
         }
         if peer.awaits_snapshot() && !sender.config.has_bug(Bug::LostSnapshotStaysLost) {
@@ -219,20 +216,20 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        HeartbeatAck { round, commit_index, promise, clock, provisional }: HeartbeatAck,
+        HeartbeatAck { round, commit_index, lease_duration, time: clock, quorum_excluded }: HeartbeatAck,
         output: &mut Output,
     ) {
         let Some((leader, sender)) = self.as_leader() else { return };
-        let current_round = leader.reads.round();
+        let current_round = leader.reads.latest_round();
         let begun_at = leader.reads.begun_at(round);
         let any = sender.config.has_bug(Bug::AnyAnswerConfirmsReads);
         let round = if any { current_round } else { round };
         let Some(peer) = leader.peer_mut(from) else { return };
-        peer.record_response(now, provisional);
+        peer.record_response(now, quorum_excluded);
         peer.reported_commit = commit_index;
         let within_drift = sender.config.lease.is_some_and(|lease| {
-            let sample = ClockSample { received_at: now, clock };
-            peer.drift.compare(sample, begun_at, lease, sender.config.election_timeout)
+            let sample = ClockSample { received_at: now, voter_time: clock };
+            peer.clock_drift.compare(sample, begun_at, lease, sender.config.election_timeout)
                 || sender.config.has_bug(Bug::ClocksNotCompared)
         });
         let interval = sender.config.heartbeat_interval;
@@ -241,9 +238,9 @@ impl Raft {
             sender.send_probe(peer, now, output);
         }
         sender.send_appends(peer, now, output);
-        if !provisional && round <= current_round && round > peer.round_acknowledged {
+        if !quorum_excluded && round <= current_round && round > peer.round_acknowledged {
             peer.round_acknowledged = round;
-            if within_drift && promise >= sender.config.election_timeout {
+            if within_drift && lease_duration >= sender.config.election_timeout {
                 peer.lease_round = round;
             }
             self.confirm_reads(output);
@@ -263,7 +260,7 @@ impl Raft {
 
     pub(crate) fn send_due_heartbeats(&mut self, now: Time, output: &mut Output) {
         let Some((leader, sender)) = self.as_leader() else { return };
-        let (round, awaited) = (leader.reads.round(), leader.reads.awaited_round());
+        let (round, awaited) = (leader.reads.latest_round(), leader.reads.awaited_round());
         let asked = leader.timeout_now_target();
         for peer in &mut leader.peers {
             if now >= peer.heartbeat_due(sender.config.heartbeat_interval, awaited) {
@@ -290,7 +287,7 @@ impl Raft {
         self.wake(now);
         let Some((leader, sender)) = self.as_leader() else { return };
         if let Some(peer) = leader.peer_mut(node) {
-            peer.reset(sender.log.range());
+            peer.reset(sender.log.index_range());
             sender.send_appends(peer, now, output);
         }
     }

@@ -54,7 +54,7 @@ impl Raft {
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         let Some(peer) = leader.peer_mut(to) else { return };
-        if peer.fetch.pending_from.take_if(|pending_from| *pending_from == from).is_none() {
+        if peer.disk_fetch.pending_from.take_if(|pending_from| *pending_from == from).is_none() {
             return;
         }
         // Entries that are also in memory are skipped, because they may have been overwritten since the read.
@@ -75,27 +75,27 @@ impl Raft {
 impl LeaderSender<'_> {
     /// Asks the host to read a follower's next entries from disk, or to send a snapshot if the disk lacks them.
     pub(crate) fn fetch_from_disk(&self, peer: &mut Progress, now: Time, output: &mut Output) {
-        if peer.fetch.pending_from.is_some() {
+        if peer.disk_fetch.pending_from.is_some() {
             return;
         }
         let previous = peer.next_index.previous();
         let snapshot = self.log.snapshot();
         if previous == snapshot.index {
-            peer.fetch.last_read = Some((previous, snapshot.term));
+            peer.disk_fetch.last_read = Some((previous, snapshot.term));
         }
         let known = self.known_term(peer, previous).is_some();
         let from = if known { peer.next_index } else { previous };
         if !self.log.is_only_on_disk(from) && !self.log.is_unloaded(from) {
             return Self::request_snapshot(peer, now, output);
         }
-        peer.fetch.pending_from = Some(from);
+        peer.disk_fetch.pending_from = Some(from);
         let bytes_max = self.config.message_bytes_max;
         output.entries_wanted.push(EntriesRequest { to: peer.node, from, bytes_max });
     }
 
     /// The term of the entry at `index`, if it is in memory or was read for this follower.
     pub(crate) fn known_term(&self, peer: &Progress, index: Index) -> Option<Term> {
-        self.log.term_at(index).or_else(|| peer.fetch.term_at(index))
+        self.log.term_at(index).or_else(|| peer.disk_fetch.term_at(index))
     }
 
     /// Sends entries read from disk, from the follower's next index on, while its window allows. Returns whether
@@ -110,7 +110,7 @@ impl LeaderSender<'_> {
         let mut sent = false;
         let at = |index: Index| read.iter().find(|entry| entry.index == index);
         if let Some(before) = at(peer.next_index.previous()) {
-            peer.fetch.last_read = Some((before.index, before.term));
+            peer.disk_fetch.last_read = Some((before.index, before.term));
         }
         while peer.may_send(self.config) {
             let previous_index = peer.next_index.previous();
@@ -120,9 +120,9 @@ impl LeaderSender<'_> {
             let Some(last) = entries.last().filter(|_| entries[0].index == peer.next_index) else {
                 break;
             };
-            peer.fetch.last_read = Some((last.index, last.term));
+            peer.disk_fetch.last_read = Some((last.index, last.term));
             peer.append_sent(now, last.index, entries.iter().map(Entry::cost).sum());
-            let append = self.append(previous_index, previous_term, entries.to_vec());
+            let append = self.build_append(previous_index, previous_term, entries.to_vec());
             output.messages.push(self.message(peer.node, append));
             sent = true;
         }

@@ -33,7 +33,7 @@ impl LeaderSender<'_> {
         let last_index = previous_index.plus(entries.len() as u64);
         peer.append_sent(now, last_index, bytes);
         peer.commit_sent(self.log.commit_index().min(last_index));
-        let append = self.append(previous_index, previous_term, entries);
+        let append = self.build_append(previous_index, previous_term, entries);
         output.messages.push(self.message(peer.node, append));
     }
 
@@ -76,7 +76,7 @@ impl LeaderSender<'_> {
     }
 
     fn empty_append(&self, to: NodeId, (previous_index, previous_term): (Index, Term)) -> Message {
-        self.message(to, self.append(previous_index, previous_term, Vec::new()))
+        self.message(to, self.build_append(previous_index, previous_term, Vec::new()))
     }
 
     /// Sends a heartbeat. Rule: its commit index is capped at the follower's match index. Otherwise the follower
@@ -96,14 +96,14 @@ impl LeaderSender<'_> {
         let unproven = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
         let proven = if unproven { self.log.last_index() } else { peer.match_index };
         let commit_index = self.log.commit_index().min(proven);
-        if !peer.is_provisional {
+        if !peer.quorum_excluded {
             peer.commit_sent(commit_index);
         }
         let body = MessageBody::Heartbeat { commit_index, round };
         output.messages.push(self.message(peer.node, body));
     }
 
-    pub(crate) fn append(
+    pub(crate) fn build_append(
         &self,
         previous_index: Index,
         previous_term: Term,

@@ -50,9 +50,9 @@ impl Raft {
         let refusal = Refusal::NotLeader { leader: self.leader() };
         let index = self.log.commit_index();
         let term = self.log.term_at(index).expect("what is committed last is at the base or after");
-        let (term_at, checksum_at) = (|index| self.log.term_at(index), checksums(&self.log));
+        let (term_at, checksum_at) = (|index| self.log.term_at(index), checksum_lookup(&self.log));
         self.waiters.resolve((term, index), term_at, checksum_at, refusal, output);
-        self.waiters.applied_to(self.log.applied_index(), output);
+        self.waiters.complete_applied(self.log.applied_index(), output);
     }
 
     /// Resolves proposals before a snapshot replaces the log. The terms of entries inside the snapshot are known
@@ -70,8 +70,8 @@ impl Raft {
             index if agrees => self.log.term_at(index),
             _ => None,
         };
-        self.waiters.resolve(place, term_at, checksums(&self.log), refusal, output);
-        self.waiters.applied_to(snapshot.index, output);
+        self.waiters.resolve(place, term_at, checksum_lookup(&self.log), refusal, output);
+        self.waiters.complete_applied(snapshot.index, output);
     }
 
     /// Starts the timeout of pending proposals when the leader steps down. A removed leader reports `Unknown` at once.
@@ -116,7 +116,7 @@ impl Raft {
 }
 
 /// Returns a function that computes the payload checksum of the entry at an index, if that entry is in memory.
-fn checksums(log: &Log) -> impl Fn(Index) -> Option<u32> {
+fn checksum_lookup(log: &Log) -> impl Fn(Index) -> Option<u32> {
     |index| log.entry(index).map(|entry| crc32c(&entry.payload))
 }
 

@@ -15,7 +15,6 @@ const CONTACT_TTL_TIMEOUTS: u64 = 4;
 /// The maximum number of non-members tracked. The least recently seen is evicted first.
 const CONTACTS_MAX: usize = 8;
 
-/// The non-members that recently sent a message.
 #[derive(Debug, Default)]
 pub(crate) struct NonMemberContacts {
     /// Each non-member with the time of its last message. Expired entries stay until they are evicted.

@@ -9,18 +9,18 @@ use crate::types::{Doubt, Standing};
 pub(crate) struct Recovery {
     pub(crate) possible_loss: Doubt,
     /// Whether the replica detected the loss itself, and the host has yet to call `take_noticed_loss`.
-    pub(crate) is_unreported: bool,
+    pub(crate) is_loss_unreported: bool,
     /// The request ID of the current query for peers' terms and logs (`Survey`).
     pub(crate) request_id: u64,
     /// Whether `request_id` may have been used before the restart, and must be replaced once a leader is known. Until
     /// then, only bootstrapping a new group can end the recovery.
     pub(crate) needs_new_id: bool,
     /// The voters of the group's initial configuration; empty if the replica did not start from that configuration.
-    pub(crate) founders: Vec<NodeId>,
+    pub(crate) initial_voters: Vec<NodeId>,
     /// The voters that responded that their stored term is intact.
-    pub(crate) intact_voters: Vec<NodeId>,
+    pub(crate) intact_term_voters: Vec<NodeId>,
     /// The voters that responded that their disk is blank.
-    pub(crate) blank_voters: Vec<NodeId>,
+    pub(crate) blank_disk_voters: Vec<NodeId>,
     /// The voters that responded that they may have lost their own term.
     pub(crate) lost_term_voters: Vec<NodeId>,
     /// The voters that reported a lost term before the current request was sent. Recovery does not wait for them.
@@ -31,12 +31,12 @@ pub(crate) struct Recovery {
     pub(crate) leader_asked_term: Term,
     /// When to resend the recovery query (`Survey`) to peers that have not responded.
     pub(crate) retry_at: Time,
-    /// The voters that were sent a `Survey` in return for their own. This happens once per connection, or two
+    /// The voters that were sent a recovery query in return for their own. This happens once per connection, or two
     /// replicas with slow disks would keep triggering each other.
-    pub(crate) surveyed_requesters: Vec<NodeId>,
+    pub(crate) peers_queried_back: Vec<NodeId>,
 }
 
-/// The leader's last entry when it answered a `Survey`. A recovering replica must catch up to this entry.
+/// The leader's last entry when it answered a recovery query. The recovering replica must catch up to it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CatchUpTarget {
     pub(crate) leader_term: Term,
@@ -49,26 +49,26 @@ impl Recovery {
         Self {
             possible_loss,
             request_id,
-            is_unreported: false,
+            is_loss_unreported: false,
             needs_new_id: false,
-            founders: Vec::new(),
-            intact_voters: Vec::new(),
-            blank_voters: Vec::new(),
+            initial_voters: Vec::new(),
+            intact_term_voters: Vec::new(),
+            blank_disk_voters: Vec::new(),
             lost_term_voters: Vec::new(),
             skipped_voters: Vec::new(),
             catch_up_target: None,
             leader_asked_term: Term::default(),
             retry_at: now,
-            surveyed_requesters: Vec::new(),
+            peers_queried_back: Vec::new(),
         }
     }
 
     pub(crate) fn record_response(&mut self, from: NodeId, standing: Standing) {
         let Standing { certain, blank, .. } = standing;
         let lists = [
-            (&mut self.intact_voters, certain),
+            (&mut self.intact_term_voters, certain),
             (&mut self.lost_term_voters, !certain),
-            (&mut self.blank_voters, blank),
+            (&mut self.blank_disk_voters, blank),
         ];
         for (heard, says_so) in lists {
             if says_so && !heard.contains(&from) {
@@ -78,10 +78,10 @@ impl Recovery {
     }
 
     /// Whether recovery needs no further response from `voter`.
-    pub(crate) fn has_term_of(&self, voter: NodeId) -> bool {
+    pub(crate) fn is_done_with_voter(&self, voter: NodeId) -> bool {
         match self.possible_loss {
             Doubt::Entries => true,
-            Doubt::Votes | Doubt::Blank => self.intact_voters.contains(&voter),
+            Doubt::Votes | Doubt::Blank => self.intact_term_voters.contains(&voter),
         }
     }
 }

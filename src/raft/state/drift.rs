@@ -23,7 +23,7 @@ use crate::types::Lease;
 /// A drift measurement spans at least the election timeout divided by this. A shorter one is too imprecise.
 const SPAN_MIN_DIVISOR: u64 = 10;
 /// A drift measurement spans at most this many election timeouts. A longer average could hide a change of rate.
-const SPAN_TIMEOUTS_MAX: u64 = 2;
+const BASELINE_AGE_TIMEOUTS_MAX: u64 = 2;
 
 /// A leader's measurement of one voter's clock drift.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ pub(crate) struct ClockSample {
     /// When the response arrived, by the leader's clock.
     pub(crate) received_at: Time,
     /// When the response was sent, by the voter's clock.
-    pub(crate) clock: Time,
+    pub(crate) voter_time: Time,
 }
 
 impl DriftCheck {
@@ -55,11 +55,11 @@ impl DriftCheck {
             return false;
         };
         let is_old = sample.received_at.since(baseline.received_at).0
-            > election_timeout.0 * SPAN_TIMEOUTS_MAX;
-        let has_restarted = sample.clock < baseline.clock;
+            > election_timeout.0 * BASELINE_AGE_TIMEOUTS_MAX;
+        let has_restarted = sample.voter_time < baseline.voter_time;
         let own = begun_at.map_or(Micros(0), |begun_at| begun_at.since(baseline.received_at));
         let long_enough = own.0 >= election_timeout.0 / SPAN_MIN_DIVISOR;
-        let theirs = sample.clock.since(baseline.clock);
+        let theirs = sample.voter_time.since(baseline.voter_time);
         let passes = long_enough && !is_old && !has_restarted && lease.allows_drift(own, theirs);
         if passes || is_old || has_restarted {
             self.baseline = Some(sample);
@@ -72,7 +72,7 @@ impl DriftCheck {
 mod tests {
     use super::*;
 
-    const TIMEOUT: Micros = Micros::from_millis(1_000);
+    const ELECTION_TIMEOUT: Micros = Micros::from_millis(1_000);
     const LEASE: Lease = Lease { drift_percent: 10 };
 
     fn at_millis(millis: u64) -> Time {
@@ -82,13 +82,13 @@ mod tests {
     /// Compares a sample with a baseline that arrived at 1000 ms, when the voter's clock showed 5000 ms.
     fn check_second_sample(heard: u64, begun: Option<u64>, clock: u64) -> bool {
         let mut drift = DriftCheck::default();
-        let baseline = ClockSample { received_at: at_millis(1_000), clock: at_millis(5_000) };
+        let baseline = ClockSample { received_at: at_millis(1_000), voter_time: at_millis(5_000) };
         assert!(
-            !drift.compare(baseline, Some(at_millis(999)), LEASE, TIMEOUT),
+            !drift.compare(baseline, Some(at_millis(999)), LEASE, ELECTION_TIMEOUT),
             "there is nothing to compare"
         );
-        let sample = ClockSample { received_at: at_millis(heard), clock: at_millis(clock) };
-        drift.compare(sample, begun.map(at_millis), LEASE, TIMEOUT)
+        let sample = ClockSample { received_at: at_millis(heard), voter_time: at_millis(clock) };
+        drift.compare(sample, begun.map(at_millis), LEASE, ELECTION_TIMEOUT)
     }
 
     #[test]
@@ -120,8 +120,9 @@ mod tests {
     fn the_baseline_stays_until_a_check_passes_or_it_expires() {
         let mut drift = DriftCheck::default();
         let mut check = |heard, begun, clock| {
-            let sample = ClockSample { received_at: at_millis(heard), clock: at_millis(clock) };
-            drift.compare(sample, Some(at_millis(begun)), LEASE, TIMEOUT)
+            let sample =
+                ClockSample { received_at: at_millis(heard), voter_time: at_millis(clock) };
+            drift.compare(sample, Some(at_millis(begun)), LEASE, ELECTION_TIMEOUT)
         };
         assert!(!check(0, 0, 0));
         assert!(!check(110, 90, 100), "the way was long");

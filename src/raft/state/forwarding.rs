@@ -39,8 +39,8 @@ struct SeenRequests {
 /// A sliding bitmap of the most recent request IDs received.
 #[derive(Debug)]
 struct DedupWindow {
-    newest: u64,
-    /// Bit `n` is set if request `newest - n` was received.
+    newest_id: u64,
+    /// Bit `n` is set if the request whose ID is `n` below the newest was received.
     seen_bits: u128,
 }
 
@@ -104,12 +104,12 @@ impl Forwarding {
             if self.seen_requests.len() == SENDER_RUNS_MAX {
                 self.seen_requests.pop_front();
             }
-            let window = DedupWindow { newest: request, seen_bits: 1 };
+            let window = DedupWindow { newest_id: request, seen_bits: 1 };
             self.seen_requests.push_back(SeenRequests { sender, run_id, window });
             return true;
         };
         let mut seen = self.seen_requests.remove(at).expect("found just now");
-        let new = seen.window.mark(request);
+        let new = seen.window.record_if_new(request);
         self.seen_requests.push_back(seen);
         new
     }
@@ -117,14 +117,14 @@ impl Forwarding {
 
 impl DedupWindow {
     /// Records a request ID. Returns false if it is a duplicate, or too old to check.
-    fn mark(&mut self, number: u64) -> bool {
-        if let Some(ahead) = number.checked_sub(self.newest).filter(|&ahead| ahead > 0) {
+    fn record_if_new(&mut self, number: u64) -> bool {
+        if let Some(ahead) = number.checked_sub(self.newest_id).filter(|&ahead| ahead > 0) {
             let shift = u32::try_from(ahead).unwrap_or(DEDUP_WINDOW);
             self.seen_bits = self.seen_bits.checked_shl(shift).unwrap_or(0) | 1;
-            self.newest = number;
+            self.newest_id = number;
             return true;
         }
-        let back = u32::try_from(self.newest - number).unwrap_or(DEDUP_WINDOW);
+        let back = u32::try_from(self.newest_id - number).unwrap_or(DEDUP_WINDOW);
         let Some(mark) = 1_u128.checked_shl(back) else { return false };
         let new = self.seen_bits & mark == 0;
         self.seen_bits |= mark;

@@ -19,7 +19,6 @@ use sunstar_base::{Index, Term, WallTime};
 use super::LogRange;
 use crate::types::{Configuration, ENTRY_OVERHEAD_BYTES, Entry, Output, SnapshotMeta};
 
-/// The log of one replica.
 #[derive(Debug)]
 pub(crate) struct Log {
     /// The position before the first entry in memory. Moved by `compact`, `evict` and `restore`; at most `applied_index`.
@@ -37,16 +36,15 @@ pub(crate) struct Log {
     /// The highest index that the host has reported as applied. Never decreases; `applied_index <= applying_index`.
     applied_index: Index,
     /// The first and last entry whose payloads are still on disk after a restart. Both are after `applying_index`.
-    /// The `payload_sum` of such entries counts the real payloads, not the placeholders.
-    unloaded: Option<(Index, Index)>,
+    /// Their running byte total counts the real payloads, not the placeholders.
+    unloaded_range: Option<(Index, Index)>,
 }
 
-/// An entry in memory.
 #[derive(Debug)]
 struct SizedEntry {
     entry: Entry,
     /// The running total of payload bytes, including this entry.
-    payload_sum: u64,
+    cumulative_bytes: u64,
 }
 
 /// An entry's metadata, which remains available for the last discarded entry.
@@ -56,20 +54,20 @@ struct EntryMeta {
     term: Term,
     timestamp: WallTime,
     /// The running total of payload bytes from an arbitrary origin, so that a range's size is one subtraction.
-    payload_sum: u64,
+    cumulative_bytes: u64,
 }
 
 impl EntryMeta {
-    fn from_snapshot(snapshot: &SnapshotMeta, payload_sum: u64) -> Self {
+    fn from_snapshot(snapshot: &SnapshotMeta, cumulative_bytes: u64) -> Self {
         let SnapshotMeta { index, term, timestamp, .. } = *snapshot;
-        Self { index, term, timestamp, payload_sum }
+        Self { index, term, timestamp, cumulative_bytes }
     }
 }
 
 impl From<&SizedEntry> for EntryMeta {
     fn from(sized: &SizedEntry) -> Self {
         let Entry { index, term, timestamp, .. } = sized.entry;
-        Self { index, term, timestamp, payload_sum: sized.payload_sum }
+        Self { index, term, timestamp, cumulative_bytes: sized.cumulative_bytes }
     }
 }
 
@@ -86,7 +84,7 @@ impl Log {
             commit_index: snapshot.index,
             applying_index: snapshot.index,
             applied_index: snapshot.index,
-            unloaded: None,
+            unloaded_range: None,
             snapshot,
         };
         for entry in entries {
@@ -132,38 +130,39 @@ impl Log {
     }
 
     /// Returns the approximate size in bytes of the entries in memory.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let absent = |(first, last): (Index, Index)| self.bytes_between(first.previous(), last);
-        self.bytes_between(self.base.index, self.last_index()) - self.unloaded.map_or(0, absent)
+        self.bytes_between(self.base.index, self.last_index())
+            - self.unloaded_range.map_or(0, absent)
     }
 
     /// Marks the payloads from `first` on as placeholders, whose real sizes are `lengths`.
-    pub(crate) fn leave_on_disk(&mut self, first: Index, lengths: &[usize]) {
+    pub(crate) fn mark_payloads_on_disk(&mut self, first: Index, lengths: &[usize]) {
         let (last, commit) = (self.last_index(), self.commit_index);
         assert!(first > commit, "leaves {first} on the disk, committed up to {commit}");
         assert_eq!(first.plus(lengths.len() as u64), last.next(), "a length for each entry");
-        let mut payload_sum = self.payload_sum(first.previous());
+        let mut payload_sum = self.cumulative_bytes(first.previous());
         let position = self.entries.len() - lengths.len();
         for (sized, &length) in self.entries.range_mut(position..).zip(lengths) {
             payload_sum += length as u64;
-            sized.payload_sum = payload_sum;
+            sized.cumulative_bytes = payload_sum;
         }
         self.set_unloaded(first, last);
     }
 
     pub(crate) fn unloaded_range(&self) -> Option<RangeInclusive<Index>> {
-        self.unloaded.map(|(first, last)| first..=last)
+        self.unloaded_range.map(|(first, last)| first..=last)
     }
 
     pub(crate) fn is_unloaded(&self, index: Index) -> bool {
-        self.unloaded.is_some_and(|(first, last)| first <= index && index <= last)
+        self.unloaded_range.is_some_and(|(first, last)| first <= index && index <= last)
     }
 
     /// Replaces the first placeholder with `entry`, if their index and term match.
     pub(crate) fn load(&mut self, entry: Entry) {
-        let Some((first, last)) = self.unloaded else { return };
+        let Some((first, last)) = self.unloaded_range else { return };
         if entry.index == first && self.matches(first, entry.term) {
-            let length = self.payload_between(first.previous(), first);
+            let length = self.payload_bytes_between(first.previous(), first);
             assert_eq!(entry.payload.len(), length, "the payload of {first}");
             let position = self.offset_of(first).expect("it matches");
             self.entries[position].entry = entry;
@@ -179,14 +178,14 @@ impl Log {
 
     /// Returns the last index, at most `upto`, up to which all entries after `after` have their payloads in memory.
     fn loaded_upto(&self, after: Index, upto: Index) -> Index {
-        match self.unloaded {
+        match self.unloaded_range {
             Some((first, last)) if after < last => upto.min(first.previous().max(after)),
             _ => upto,
         }
     }
 
     fn set_unloaded(&mut self, first: Index, last: Index) {
-        self.unloaded = (first <= last).then_some((first, last));
+        self.unloaded_range = (first <= last).then_some((first, last));
     }
 
     /// The entry at `index`, if it is in memory.
@@ -203,7 +202,7 @@ impl Log {
     }
 
     /// Returns the index range of the entries in memory.
-    pub(crate) fn range(&self) -> LogRange {
+    pub(crate) fn index_range(&self) -> LogRange {
         LogRange { base: self.base_index(), last: self.last_index() }
     }
 
@@ -294,8 +293,8 @@ impl Log {
         let last = self.last();
         assert_eq!(entry.index, last.index.next(), "a gap in the log");
         assert!(entry.term >= last.term, "term {} after {}", entry.term, last.term);
-        let payload_sum = last.payload_sum + entry.payload.len() as u64;
-        self.entries.push_back(SizedEntry { entry, payload_sum });
+        let cumulative_bytes = last.cumulative_bytes + entry.payload.len() as u64;
+        self.entries.push_back(SizedEntry { entry, cumulative_bytes });
     }
 
     /// Removes the entries from `index` on.
@@ -309,14 +308,14 @@ impl Log {
         if let Some(position) = self.offset_of(index) {
             self.entries.truncate(position);
         }
-        if let Some((first, last)) = self.unloaded {
+        if let Some((first, last)) = self.unloaded_range {
             self.set_unloaded(first, last.min(index.previous()));
         }
     }
 
-    /// Bytes of payload that are not committed.
+    /// Returns the total payload size of the uncommitted entries.
     pub(crate) fn uncommitted_bytes(&self) -> usize {
-        self.payload_between(self.commit_index, self.last_index())
+        self.payload_bytes_between(self.commit_index, self.last_index())
     }
 
     /// Commits up to `index`.
@@ -409,13 +408,14 @@ impl Log {
     pub(crate) fn reset_to_snapshot(&mut self, snapshot: SnapshotMeta, follows: bool) {
         let commit = self.commit_index;
         assert!(snapshot.index > commit, "snapshot at {}, commit {commit}", snapshot.index);
-        let keeps_unloaded = self.unloaded.take().is_some_and(|(_, last)| last > snapshot.index);
+        let keeps_unloaded =
+            self.unloaded_range.take().is_some_and(|(_, last)| last > snapshot.index);
         assert!(!(follows && keeps_unloaded), "the snapshot at {} was not offered", snapshot.index);
         let mut payload_sum = 0;
         if follows {
             let covered = self.entries.partition_point(|sized| sized.entry.index <= snapshot.index);
             payload_sum =
-                self.entries.drain(..covered).next_back().map_or(0, |last| last.payload_sum);
+                self.entries.drain(..covered).next_back().map_or(0, |last| last.cumulative_bytes);
         } else {
             self.entries.clear();
         }
@@ -439,11 +439,11 @@ impl Log {
         assert!(commit <= last, "commit {commit}, last {last}");
         let mut previous = self.base;
         for sized in &self.entries {
-            let SizedEntry { entry, payload_sum } = sized;
+            let SizedEntry { entry, cumulative_bytes } = sized;
             assert_eq!(entry.index, previous.index.next(), "a gap");
             assert!(entry.term >= previous.term, "terms fall at {}", entry.index);
             assert!(entry.timestamp >= previous.timestamp, "time stamps fall at {}", entry.index);
-            let payload = payload_sum - previous.payload_sum;
+            let payload = cumulative_bytes - previous.cumulative_bytes;
             if !self.is_unloaded(entry.index) {
                 assert_eq!(payload, entry.payload.len() as u64, "bytes up to {}", entry.index);
             }
@@ -471,19 +471,19 @@ impl Log {
     /// Returns the total `Entry::cost` of the entries after `after` up to `upto`.
     fn bytes_between(&self, after: Index, upto: Index) -> usize {
         let count = usize::try_from(upto.0 - after.0).expect("they are in memory");
-        self.payload_between(after, upto) + count * ENTRY_OVERHEAD_BYTES
+        self.payload_bytes_between(after, upto) + count * ENTRY_OVERHEAD_BYTES
     }
 
-    fn payload_between(&self, after: Index, upto: Index) -> usize {
-        let bytes = self.payload_sum(upto) - self.payload_sum(after);
+    fn payload_bytes_between(&self, after: Index, upto: Index) -> usize {
+        let bytes = self.cumulative_bytes(upto) - self.cumulative_bytes(after);
         usize::try_from(bytes).expect("they are in memory")
     }
 
-    fn payload_sum(&self, index: Index) -> u64 {
+    fn cumulative_bytes(&self, index: Index) -> u64 {
         if index == self.base.index {
-            return self.base.payload_sum;
+            return self.base.cumulative_bytes;
         }
-        self.sized_entry(index).expect("at the base or after it").payload_sum
+        self.sized_entry(index).expect("at the base or after it").cumulative_bytes
     }
 
     /// The entries after `after` up to `upto`, all of which must be in memory.

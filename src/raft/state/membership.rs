@@ -15,7 +15,6 @@ use sunstar_base::Index;
 
 use crate::types::{Configuration, Entry, EntryKind};
 
-/// The configurations of a replica's log.
 #[derive(Debug)]
 pub(crate) struct Membership {
     /// Each configuration with its log index, ascending. Never empty: the first applies where the in-memory log begins.
@@ -35,7 +34,6 @@ impl Membership {
         &self.last().1
     }
 
-    /// Returns the log index of the latest configuration.
     pub(crate) const fn current_index(&self) -> Index {
         self.current_index
     }
@@ -46,7 +44,6 @@ impl Membership {
         self.history.get(before).map(|entry| &entry.1)
     }
 
-    /// The configuration at `index`.
     pub(crate) fn at_index(&self, index: Index) -> &Configuration {
         &self.entry_at(index).1
     }
@@ -96,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    fn configuration(voter: u64) -> Configuration {
+    fn single_voter(voter: u64) -> Configuration {
         Configuration::new([NodeId(voter)])
     }
 
@@ -106,34 +103,34 @@ mod tests {
             index: Index(index),
             timestamp: WallTime(0),
             kind: EntryKind::Configuration,
-            payload: configuration(voter).encode(),
+            payload: single_voter(voter).encode(),
         }
     }
 
     #[test]
     fn the_latest_configuration_applies_until_truncated() {
-        let mut membership = Membership::new(Index(3), configuration(1));
+        let mut membership = Membership::new(Index(3), single_voter(1));
         membership.append(&entry(5, 2));
         membership.append(&entry(8, 3));
-        assert_eq!(membership.current(), &configuration(3));
+        assert_eq!(membership.current(), &single_voter(3));
         let voters = [3, 4, 5, 7, 8, 9].map(|index| membership.at_index(Index(index)).voters[0].0);
         assert_eq!(voters, [1, 1, 2, 2, 3, 3]);
         membership.truncate_from(Index(8));
         assert_eq!(
             (membership.current_index(), membership.previous()),
-            (Index(5), Some(&configuration(1)))
+            (Index(5), Some(&single_voter(1)))
         );
         membership.truncate_from(Index(1));
-        assert_eq!(membership.current(), &configuration(1), "what the snapshot says stays");
+        assert_eq!(membership.current(), &single_voter(1), "what the snapshot says stays");
     }
 
     #[test]
     fn compaction_keeps_the_configuration_at_the_log_base() {
-        let mut membership = Membership::new(Index(3), configuration(1));
+        let mut membership = Membership::new(Index(3), single_voter(1));
         membership.append(&entry(5, 2));
         membership.append(&entry(8, 3));
         membership.discard_before(Index(6));
-        assert_eq!(membership.at_index(Index(6)), &configuration(2));
+        assert_eq!(membership.at_index(Index(6)), &single_voter(2));
         membership.discard_before(Index(20));
         assert_eq!((membership.current_index(), membership.previous()), (Index(8), None));
     }

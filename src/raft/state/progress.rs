@@ -25,7 +25,6 @@ use crate::types::RaftConfig;
 /// The leader's view of one follower, valid for one term.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    /// The follower's node ID.
     pub(crate) node: NodeId,
     /// The follower's incarnation (disk identity), if the configuration records one. Never changes.
     pub(crate) incarnation: Option<Incarnation>,
@@ -39,7 +38,7 @@ pub(crate) struct Progress {
     /// configuration. Never decreases; at most `quorum_match_index`.
     pub(crate) state_ready_index: Index,
     /// Whether the follower's last response was marked as counting in no quorum, as after data loss.
-    pub(crate) is_provisional: bool,
+    pub(crate) quorum_excluded: bool,
     /// The index of the next entry to send. Advanced optimistically while replicating, and moved back by a rejection.
     pub(crate) next_index: Index,
     /// The commit index that the follower last reported. Zeroed on reconnection, since it may have restarted.
@@ -51,23 +50,20 @@ pub(crate) struct Progress {
     /// Whether the follower is being probed, sent a stream of appends, or sent a snapshot.
     pub(crate) state: ProgressState,
     /// The state of reading evicted entries from disk for this follower.
-    pub(crate) fetch: DiskFetch,
+    pub(crate) disk_fetch: DiskFetch,
     /// When the follower last sent a response that counts for check-quorum; initially the time of the election.
     pub(crate) last_contact: Time,
     /// When the last append or heartbeat was sent. Either resets the follower's election timer.
-    sent_at: Time,
-    /// When the last heartbeat was sent.
+    last_sent_at: Time,
     heartbeat_sent_at: Time,
     /// The latest read round that the follower has acknowledged. At most the leader's current round.
     pub(crate) round_acknowledged: u64,
     /// The latest read round whose response can back a lease: the follower promised to withhold its vote for long
     /// enough, and its clock passed the drift check. At most `round_acknowledged`.
     pub(crate) lease_round: u64,
-    /// The measurement of the follower's clock drift against the leader's clock.
-    pub(crate) drift: DriftCheck,
+    pub(crate) clock_drift: DriftCheck,
 }
 
-/// The mode of replication to a follower.
 #[derive(Debug)]
 pub(crate) enum ProgressState {
     /// The leader searches for the last matching entry, one append at a time.
@@ -77,12 +73,11 @@ pub(crate) enum ProgressState {
     },
     /// The leader pipelines appends without waiting for responses.
     Replicate {
-        /// The appends in flight.
         window: Inflights,
         /// When the match index last advanced, or the window became non-empty. Used to detect lost appends.
         advanced_at: Time,
     },
-    /// The host sends a snapshot; no appends meanwhile.
+    /// A snapshot is being sent to the follower, so appends are paused.
     Snapshot {
         /// When the follower was last probed, in case its acknowledgement of the snapshot was lost.
         probed_at: Time,
@@ -94,16 +89,13 @@ pub(crate) enum ProgressState {
 pub(crate) struct LogRange {
     /// The index before the first entry in memory.
     pub(crate) base: Index,
-    /// The index of the last entry.
     pub(crate) last: Index,
 }
 
-/// The unacknowledged appends to one follower.
 #[derive(Debug, Default)]
 pub(crate) struct Inflights {
     /// The last index and byte size of each append, oldest first.
     appends: VecDeque<(Index, usize)>,
-    /// The total size of `appends`.
     bytes: usize,
 }
 
@@ -144,23 +136,22 @@ impl Progress {
             match_index: Index::ZERO,
             quorum_match_index: Index::ZERO,
             state_ready_index: Index::ZERO,
-            is_provisional: false,
+            quorum_excluded: false,
             next_index: last_index.next(),
             reported_commit: Index::ZERO,
             awaited_commit: Index::ZERO,
             sent_commit: Index::ZERO,
             state: ProgressState::Probe { probed_at: None },
-            fetch: DiskFetch::default(),
+            disk_fetch: DiskFetch::default(),
             last_contact: now,
-            sent_at: now,
+            last_sent_at: now,
             heartbeat_sent_at: now,
             round_acknowledged: 0,
             lease_round: 0,
-            drift: DriftCheck::default(),
+            clock_drift: DriftCheck::default(),
         }
     }
 
-    /// Sets the follower's incarnation (disk identity).
     pub(crate) fn with_incarnation(self, incarnation: Option<Incarnation>) -> Self {
         Self { incarnation, ..self }
     }
@@ -182,22 +173,21 @@ impl Progress {
     /// Whether the follower is replicating normally, at most `lag_max` entries behind `last_index`.
     pub(crate) fn is_nearly_caught_up(&self, last_index: Index, lag_max: u64) -> bool {
         let replicating = matches!(self.state, ProgressState::Replicate { .. });
-        replicating && !self.is_provisional && last_index.0 - self.quorum_match_index.0 <= lag_max
+        replicating && !self.quorum_excluded && last_index.0 - self.quorum_match_index.0 <= lag_max
     }
 
     /// Whether the follower has acknowledged all entries up to `last_index`, and its responses count in quorums.
     pub(crate) fn is_caught_up(&self, last_index: Index) -> bool {
-        !self.is_provisional && self.quorum_match_index.min(self.match_index) == last_index
+        !self.quorum_excluded && self.quorum_match_index.min(self.match_index) == last_index
     }
 
-    /// Whether the host is sending a snapshot.
+    /// Whether this follower is waiting for a snapshot that the application is sending.
     pub(crate) fn awaits_snapshot(&self) -> bool {
         matches!(self.state, ProgressState::Snapshot { .. })
     }
 
-    /// Records that an append ending at `last_index` was sent.
     pub(crate) fn append_sent(&mut self, now: Time, last_index: Index, bytes: usize) {
-        self.sent_at = now;
+        self.last_sent_at = now;
         match &mut self.state {
             ProgressState::Probe { probed_at } => *probed_at = Some(now),
             ProgressState::Replicate { window, advanced_at } => {
@@ -232,7 +222,6 @@ impl Progress {
         self.next_index = last_index.next();
     }
 
-    /// Records that the follower was sent a commit index of `index`.
     pub(crate) fn commit_sent(&mut self, index: Index) {
         self.sent_commit = self.sent_commit.max(index);
     }
@@ -243,16 +232,15 @@ impl Progress {
             && matches!(self.state, ProgressState::Replicate { .. })
     }
 
-    /// Records that a heartbeat was sent.
     pub(crate) fn heartbeat_sent(&mut self, now: Time) {
-        self.sent_at = now;
+        self.last_sent_at = now;
         self.heartbeat_sent_at = now;
     }
 
     /// Restarts the heartbeat and check-quorum timers when an idle group becomes active.
     pub(crate) fn wake(&mut self, now: Time) {
         self.last_contact = now;
-        self.sent_at = now;
+        self.last_sent_at = now;
     }
 
     /// Returns when the next heartbeat is due. `awaited_round` is the oldest unconfirmed read round.
@@ -261,13 +249,13 @@ impl Progress {
     /// has not acknowledged the awaited round, gets heartbeats regardless of appends.
     pub(crate) fn heartbeat_due(&self, interval: Micros, awaited_round: Option<u64>) -> Time {
         let round_missing = awaited_round.is_some_and(|round| self.round_acknowledged < round);
-        let quiet_since = self.sent_at.min(self.last_contact).max(self.heartbeat_sent_at);
+        let quiet_since = self.last_sent_at.min(self.last_contact).max(self.heartbeat_sent_at);
         if round_missing { self.heartbeat_sent_at + interval } else { quiet_since + interval }
     }
 
     /// Records a response for check-quorum, unless it is `provisional`.
     pub(crate) fn record_response(&mut self, now: Time, provisional: bool) {
-        self.is_provisional = provisional;
+        self.quorum_excluded = provisional;
         if !provisional {
             self.last_contact = now;
         }
@@ -356,7 +344,7 @@ impl Progress {
                 HeartbeatAction::Continue
             }
             ProgressState::Replicate { window, advanced_at } => {
-                let counted = !self.is_provisional && self.quorum_match_index == self.match_index;
+                let counted = !self.quorum_excluded && self.quorum_match_index == self.match_index;
                 let settled = window.is_empty() && counted;
                 if settled || now.since(*advanced_at) < interval {
                     return HeartbeatAction::Continue;

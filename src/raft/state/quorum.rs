@@ -9,7 +9,6 @@ use sunstar_base::limits::NODES_MAX;
 
 use crate::types::Configuration;
 
-/// The result of counting votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tally {
     /// A majority granted the vote; during joint consensus, a majority of both the old and the new voters.
@@ -40,7 +39,7 @@ pub(crate) fn reached<T: Copy + Ord + Default>(
 }
 
 /// Counts `votes`, one per responding node. A joint configuration needs both majorities.
-pub(crate) fn tally(configuration: &Configuration, votes: &[(NodeId, bool)]) -> Tally {
+pub(crate) fn tally_votes(configuration: &Configuration, votes: &[(NodeId, bool)]) -> Tally {
     let incoming = tally_majority(&configuration.voters, votes);
     if configuration.outgoing.is_empty() {
         return incoming;
@@ -52,7 +51,6 @@ pub(crate) fn tally(configuration: &Configuration, votes: &[(NodeId, bool)]) -> 
     }
 }
 
-/// How many of `voters` make a majority.
 const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -107,12 +105,12 @@ const SMALL_GROUP_MAX: usize = 8;
 mod tests {
     use super::*;
 
-    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    fn node_ids(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    fn joint(voters: &[u64], outgoing: &[u64]) -> Configuration {
-        let (voters, outgoing) = (nodes(voters), nodes(outgoing));
+    fn joint_config(voters: &[u64], outgoing: &[u64]) -> Configuration {
+        let (voters, outgoing) = (node_ids(voters), node_ids(outgoing));
         Configuration { voters, outgoing, ..Configuration::default() }
     }
 
@@ -128,30 +126,30 @@ mod tests {
     #[test]
     fn a_joint_quorum_uses_the_lower_of_both_majorities() {
         let value = |node: NodeId| [0, 7, 5, 3, 9, 1][usize::try_from(node.0).expect("small")];
-        assert_eq!(reached(&joint(&[1], &[]), value), Some(7));
-        assert_eq!(reached(&joint(&[1, 2], &[]), value), Some(5));
-        assert_eq!(reached(&joint(&[1, 2, 3], &[]), value), Some(5));
-        assert_eq!(reached(&joint(&[1, 2, 3, 4], &[]), value), Some(5));
-        assert_eq!(reached(&joint(&[1, 2, 4], &[2, 3, 5]), value), Some(3));
-        assert_eq!(reached(&joint(&[], &[]), value), None);
+        assert_eq!(reached(&joint_config(&[1], &[]), value), Some(7));
+        assert_eq!(reached(&joint_config(&[1, 2], &[]), value), Some(5));
+        assert_eq!(reached(&joint_config(&[1, 2, 3], &[]), value), Some(5));
+        assert_eq!(reached(&joint_config(&[1, 2, 3, 4], &[]), value), Some(5));
+        assert_eq!(reached(&joint_config(&[1, 2, 4], &[2, 3, 5]), value), Some(3));
+        assert_eq!(reached(&joint_config(&[], &[]), value), None);
     }
 
     #[test]
     fn joint_consensus_needs_both_majorities() {
-        let joint = joint(&[1, 2, 3], &[3, 4, 5]);
+        let joint = joint_config(&[1, 2, 3], &[3, 4, 5]);
         let yes = |ids: &[u64]| ids.iter().map(|&id| (NodeId(id), true)).collect::<Vec<_>>();
-        assert_eq!(tally(&joint, &yes(&[1, 2, 3])), Tally::Pending);
-        assert_eq!(tally(&joint, &yes(&[1, 2, 4, 5])), Tally::Won);
+        assert_eq!(tally_votes(&joint, &yes(&[1, 2, 3])), Tally::Pending);
+        assert_eq!(tally_votes(&joint, &yes(&[1, 2, 4, 5])), Tally::Won);
         let no = [(NodeId(4), false), (NodeId(5), false), (NodeId(1), true), (NodeId(2), true)];
-        assert_eq!(tally(&joint, &no), Tally::Lost);
+        assert_eq!(tally_votes(&joint, &no), Tally::Lost);
     }
 
     #[test]
     fn non_members_and_learners_do_not_count() {
-        let mut three = joint(&[1, 2, 3], &[]);
-        three.learners = nodes(&[4]);
+        let mut three = joint_config(&[1, 2, 3], &[]);
+        three.learners = node_ids(&[4]);
         let votes = [(NodeId(1), true), (NodeId(4), true), (NodeId(9), true)];
-        assert_eq!(tally(&three, &votes), Tally::Pending);
+        assert_eq!(tally_votes(&three, &votes), Tally::Pending);
     }
 
     #[test]
@@ -163,7 +161,7 @@ mod tests {
             let mut pick = || {
                 let mut ids: Vec<u64> = (0..12).filter(|_| random.bool()).collect();
                 ids.truncate(7);
-                nodes(&ids)
+                node_ids(&ids)
             };
             let configuration =
                 Configuration { voters: pick(), outgoing: pick(), ..Configuration::default() };

@@ -10,7 +10,7 @@ use crate::types::{Lease, Output};
 #[derive(Debug, Default)]
 pub(crate) struct ReadRounds {
     /// The number of the latest heartbeat round; 0 before the first. Never decreases within a term.
-    round: u64,
+    latest_round: u64,
     /// The unconfirmed reads in round order, one per round.
     pub(crate) pending: VecDeque<PendingRead>,
 }
@@ -25,10 +25,9 @@ pub(crate) struct PendingRead {
     pub(crate) origin: ReadOrigin,
 }
 
-/// The requester of a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadOrigin {
-    /// A local read, with the host's context.
+    /// A local read, with the caller's opaque context value.
     Host(u64),
     /// A forwarded read, with the follower and its request ID.
     Follower(NodeId, u64),
@@ -51,8 +50,8 @@ struct ForwardedRead {
 
 impl ReadRounds {
     /// Returns the number of the latest heartbeat round; 0 before the first.
-    pub(crate) fn round(&self) -> u64 {
-        self.round
+    pub(crate) fn latest_round(&self) -> u64 {
+        self.latest_round
     }
 
     /// Returns the heartbeat round of the oldest pending read.
@@ -78,13 +77,13 @@ impl ReadRounds {
             .retain(|read| !matches!(read.origin, ReadOrigin::Follower(from, _) if from == node));
     }
 
-    pub(crate) fn begin(&mut self, begun_at: Time, index: Index, origin: ReadOrigin) -> u64 {
+    pub(crate) fn begin_round(&mut self, begun_at: Time, index: Index, origin: ReadOrigin) -> u64 {
         if let Some(before) = self.pending.back() {
             assert!(index >= before.index, "a read at {index} after one at {}", before.index);
         }
-        self.round += 1;
-        self.pending.push_back(PendingRead { round: self.round, begun_at, index, origin });
-        self.round
+        self.latest_round += 1;
+        self.pending.push_back(PendingRead { round: self.latest_round, begun_at, index, origin });
+        self.latest_round
     }
 }
 
@@ -123,8 +122,8 @@ impl ForwardedReads {
 pub(crate) enum ReadTargets {
     /// All followers, from `first_round` on. Without `ask_quorum_first`, the leader stays in this state.
     All { first_round: u64 },
-    /// Only `nodes`, the fastest quorum, from `first_round` on and up to the time `until`.
-    Fastest { nodes: Vec<NodeId>, first_round: u64, until: Time },
+    /// Only `nodes`, the fastest quorum, from `first_round` on and up to the time `expires_at`.
+    Fastest { nodes: Vec<NodeId>, first_round: u64, expires_at: Time },
 }
 
 impl Default for ReadTargets {
@@ -143,12 +142,11 @@ impl ReadTargets {
     }
 }
 
-/// A leader's read lease.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderLease {
     /// The local time until which no other leader can be elected. Extended by confirmed read rounds, and cleared
     /// when the configuration changes.
-    pub(crate) until: Time,
+    pub(crate) expires_at: Time,
     /// Whether `TimeoutNow` was sent, which disables the lease for the rest of the term.
     pub(crate) revoked: bool,
 }
@@ -159,7 +157,7 @@ pub(crate) struct VotePromise {
     /// The leader that this voter promised not to replace; unknown after a restart.
     pub(crate) leader: Option<NodeId>,
     /// The time until which other candidates are denied this replica's vote. Never decreases.
-    pub(crate) until: Time,
+    pub(crate) expires_at: Time,
 }
 
 impl Lease {
@@ -183,14 +181,14 @@ impl LeaderLease {
 
     /// Ends the lease until the next confirmed read round renews it.
     pub(crate) fn end(&mut self) {
-        self.until = Time(0);
+        self.expires_at = Time(0);
     }
 }
 
 impl VotePromise {
     /// Returns the initial promise. With leases, a restarted voter withholds its vote for `timeout`.
     pub(crate) fn at_start(now: Time, lease: Option<Lease>, timeout: Micros) -> Self {
-        Self { leader: None, until: lease.map_or(Time(0), |_| now + timeout) }
+        Self { leader: None, expires_at: lease.map_or(Time(0), |_| now + timeout) }
     }
 }
 

@@ -11,13 +11,11 @@ use crate::types::{Entry, HardState, Message, MessageBody, Output, RaftConfig, R
 /// One replica of one Raft group. See the module's documentation for how to drive it.
 #[derive(Debug)]
 pub struct Raft {
-    /// This replica's settings.
     pub(crate) config: RaftConfig,
     /// The seeded generator of election timeouts and request IDs.
     pub(crate) random: fastrand::Rng,
     /// The current term and vote. Every change is passed to the host to persist. The term never decreases.
     pub(crate) hard_state: HardState,
-    /// The log and how far it is committed.
     pub(crate) log: Log,
     /// The configurations in the log, updated whenever entries are appended or truncated.
     pub(crate) membership: Membership,
@@ -28,7 +26,7 @@ pub struct Raft {
     /// This replica's promise not to help elect a new leader while the last leader's lease may be valid.
     pub(crate) vote_promise: VotePromise,
     /// The non-members that recently sent a message, and so may be sent a response.
-    pub(crate) contacts: NonMemberContacts,
+    pub(crate) non_member_contacts: NonMemberContacts,
     /// The progress of recovery from possible data loss. While this is set, the replica is a follower that does not
     /// vote. Cleared by `advance_recovery` or `force_configuration`.
     pub(crate) recovery: Option<Recovery>,
@@ -145,7 +143,7 @@ impl Raft {
 
     /// Returns the approximate size in bytes of the entries in memory.
     pub fn entries_bytes(&self) -> usize {
-        self.log.bytes()
+        self.log.memory_bytes()
     }
 
     /// Returns the term at `index`, if that entry is in memory or directly precedes the first entry in memory.
@@ -155,7 +153,8 @@ impl Raft {
 
     /// Whether `node` may be sent a message: it is a member, or has recently sent one.
     pub(crate) fn may_send_to(&self, now: Time, node: NodeId) -> bool {
-        self.membership.current().is_member(node) || self.contacts.is_fresh(now, node, &self.config)
+        self.membership.current().is_member(node)
+            || self.non_member_contacts.is_fresh(now, node, &self.config)
     }
 
     pub(crate) fn message(&self, to: NodeId, body: MessageBody) -> Message {

@@ -14,7 +14,6 @@ pub(crate) enum Role {
     Leader(Leader),
 }
 
-/// The state of a follower.
 #[derive(Debug)]
 pub(crate) struct Follower {
     /// The leader of the current term, once a message from it has arrived.
@@ -34,13 +33,11 @@ pub(crate) struct Follower {
     pub(crate) verified_index: Index,
     /// The highest commit index in the current leader's heartbeats. This replica must have acknowledged that index.
     pub(crate) heartbeat_commit: Index,
-    /// The forwarded reads that await the leader's response.
-    pub(crate) reads: ForwardedReads,
+    pub(crate) forwarded_reads: ForwardedReads,
     /// Each member's acknowledged index; empty unless `counts_everywhere` is set.
     pub(crate) peer_acks: PeerAcks,
 }
 
-/// The state of a candidate or pre-candidate.
 #[derive(Debug)]
 pub(crate) struct Candidacy {
     /// The voters that have responded, and whether each granted its vote. Only a voter's first response counts.
@@ -48,16 +45,15 @@ pub(crate) struct Candidacy {
     /// When this election times out and the next one starts.
     pub(crate) election_at: Time,
     /// Whether a leadership transfer started this election, so that voters respond even if their leader is alive.
-    pub(crate) transfer: bool,
+    pub(crate) is_transfer: bool,
 }
 
-/// The state of a leader.
 #[derive(Debug)]
 pub(crate) struct Leader {
     /// Whether the group is idle, so that the leader has no heartbeats or timers. Set at a tick; cleared by `wake`.
     pub(crate) quiescent: bool,
     /// The time added to the check-quorum timeout. Set by `Raft::allow_silence`.
-    pub(crate) quorum_grace: Micros,
+    pub(crate) check_quorum_grace: Micros,
     /// The replication progress of every other member, sorted by node ID.
     pub(crate) peers: Vec<Progress>,
     /// The leader's own match index: the last durable entry of its term. `durable_index <= last_index`. Advanced by
@@ -73,10 +69,8 @@ pub(crate) struct Leader {
     pub(crate) read_targets: ReadTargets,
 }
 
-/// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Transfer {
-    /// The voter that should become leader.
     pub(crate) to: NodeId,
     /// When the transfer is aborted.
     pub(crate) deadline: Time,
@@ -96,7 +90,7 @@ impl Follower {
             verified_index: Index::ZERO,
             heartbeat_commit: Index::ZERO,
             election_at: now,
-            reads: ForwardedReads::default(),
+            forwarded_reads: ForwardedReads::default(),
             peer_acks: PeerAcks::default(),
         }
     }

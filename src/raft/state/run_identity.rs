@@ -9,17 +9,16 @@ use crate::types::{HardState, Message, MessageBody};
 #[derive(Debug)]
 pub(crate) struct RequestIdSource {
     /// A hash of the replica's initial state and of the messages from leaders since its start.
-    pub(crate) digest: u64,
+    pub(crate) state_hash: u64,
     /// Whether the first ID of forwarded proposals and reads has been chosen.
     pub(crate) ids_chosen: bool,
-    /// Delays requests until the first disk change after startup, which makes the next restart derive different IDs.
+    /// Delays requests until the first disk write after startup, so that a restart cannot reuse their IDs.
     pub(crate) request_gate: Option<RequestGate>,
 }
 
 /// Holds back requests while a restart could still reuse their IDs, because the disk is unchanged.
 #[derive(Debug)]
 pub(crate) struct RequestGate {
-    /// The hard state with which the replica started.
     pub(crate) initial: HardState,
     /// The ID of the self-addressed message which signals that a new hard state is durable.
     pub(crate) sync_id: u64,
@@ -28,9 +27,9 @@ pub(crate) struct RequestGate {
 }
 
 impl RequestIdSource {
-    /// Derives the identity from a starting replica's seed, start time and persistent state.
+    /// Creates the ID source from a starting replica's seed, start time and persistent state.
     pub(crate) fn new(now: Time, seed: u64, initial: HardState, log: &Log) -> Self {
-        let digest = hash_words([
+        let state_hash = hash_words([
             seed,
             now.0,
             initial.term.0,
@@ -39,8 +38,8 @@ impl RequestIdSource {
             log.last_index().0,
         ]);
         let request_gate =
-            Some(RequestGate { initial, sync_id: digest, held_requests: Vec::new() });
-        Self { digest, ids_chosen: false, request_gate }
+            Some(RequestGate { initial, sync_id: state_hash, held_requests: Vec::new() });
+        Self { state_hash, ids_chosen: false, request_gate }
     }
 
     /// Mixes the term and log position of a leader's message into the digest.
@@ -52,12 +51,13 @@ impl RequestIdSource {
             MessageBody::Heartbeat { commit_index, round } => (commit_index, round),
             _ => return,
         };
-        self.digest = hash_words([self.digest, now.0, message.term.0, commit_index.0, progress]);
+        self.state_hash =
+            hash_words([self.state_hash, now.0, message.term.0, commit_index.0, progress]);
     }
 
-    /// Returns a request ID for a `Survey`; never 0.
-    pub(crate) fn survey_id(&self) -> u64 {
-        self.digest.max(1)
+    /// Returns a request ID for a recovery query (`Survey`); never 0.
+    pub(crate) fn recovery_query_id(&self) -> u64 {
+        self.state_hash.max(1)
     }
 }
 

@@ -28,40 +28,39 @@ pub(crate) struct AppendedProposal {
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     /// The proposals that are not known to be committed, in index order.
-    undecided: VecDeque<AppendedProposal>,
-    /// A lower bound on the terms in `undecided`.
+    uncommitted: VecDeque<AppendedProposal>,
+    /// A lower bound on the terms of the uncommitted proposals.
     oldest_term: Term,
     /// The committed proposals that wait to be applied, in index order.
-    committed: VecDeque<AppendedProposal>,
+    awaiting_apply: VecDeque<AppendedProposal>,
     /// When a non-leader resolves its undecided proposals as `Unknown`. Extended by each append or heartbeat.
     give_up_at: Time,
 }
 
 impl Waiters {
     pub(crate) fn count(&self) -> usize {
-        self.undecided.len() + self.committed.len()
+        self.uncommitted.len() + self.awaiting_apply.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.count() == 0
     }
 
-    /// Extends the deadline of the undecided proposals to `give_up_at`.
     pub(crate) fn extend_deadline(&mut self, give_up_at: Time) {
         self.give_up_at = self.give_up_at.max(give_up_at);
     }
 
     pub(crate) fn deadline(&self) -> Time {
-        if self.undecided.is_empty() { Time(u64::MAX) } else { self.give_up_at }
+        if self.uncommitted.is_empty() { Time(u64::MAX) } else { self.give_up_at }
     }
 
     pub(crate) fn push(&mut self, proposal: AppendedProposal, give_up_at: Time) {
-        if self.undecided.is_empty() {
+        if self.uncommitted.is_empty() {
             self.extend_deadline(give_up_at);
             self.oldest_term = proposal.term;
         }
         self.oldest_term = self.oldest_term.min(proposal.term);
-        insert(&mut self.undecided, proposal);
+        insert_by_index(&mut self.uncommitted, proposal);
     }
 
     /// Resolves the proposals that a commit up to `commit_index` decides. `term_at` returns committed terms, if known.
@@ -73,7 +72,7 @@ impl Waiters {
         refusal: Refusal,
         output: &mut Output,
     ) {
-        while let Some(proposal) = self.undecided.pop_front_if(|p| p.index <= commit_index) {
+        while let Some(proposal) = self.uncommitted.pop_front_if(|p| p.index <= commit_index) {
             let is_own = |checksum| checksum_at(proposal.index) == Some(checksum);
             match term_at(proposal.index) {
                 Some(term) if term != proposal.term => {
@@ -88,7 +87,7 @@ impl Waiters {
         // Terms never decrease along a log, so a remaining proposal from before `commit_term` can never commit.
         if self.oldest_term < commit_term {
             self.oldest_term = commit_term;
-            self.undecided.retain(|proposal| {
+            self.uncommitted.retain(|proposal| {
                 let possible = proposal.term >= commit_term;
                 if !possible {
                     proposal.report(Outcome::Rejected(refusal), output);
@@ -98,16 +97,17 @@ impl Waiters {
         }
     }
 
-    /// Completes the proposals up to `index` that were waiting to be applied.
-    pub(crate) fn applied_to(&mut self, index: Index, output: &mut Output) {
-        while let Some(proposal) = self.committed.pop_front_if(|proposal| proposal.index <= index) {
+    pub(crate) fn complete_applied(&mut self, index: Index, output: &mut Output) {
+        while let Some(proposal) =
+            self.awaiting_apply.pop_front_if(|proposal| proposal.index <= index)
+        {
             proposal.report_done(output);
         }
     }
 
     /// Resolves all undecided proposals as `Unknown`. Committed ones still complete when they are applied.
     pub(crate) fn abandon(&mut self, output: &mut Output) {
-        for proposal in self.undecided.drain(..) {
+        for proposal in self.uncommitted.drain(..) {
             proposal.report(Outcome::Unknown, output);
         }
     }
@@ -115,7 +115,7 @@ impl Waiters {
     fn handle_committed(&mut self, proposal: AppendedProposal, output: &mut Output) {
         match proposal.waiter.wait_for {
             WaitFor::Committed => proposal.report_done(output),
-            WaitFor::Applied => insert(&mut self.committed, proposal),
+            WaitFor::Applied => insert_by_index(&mut self.awaiting_apply, proposal),
         }
     }
 }
@@ -142,7 +142,7 @@ impl Waiter {
 }
 
 /// Inserts a proposal in index order. This is usually at the end, since responses are rarely reordered.
-fn insert(queue: &mut VecDeque<AppendedProposal>, proposal: AppendedProposal) {
+fn insert_by_index(queue: &mut VecDeque<AppendedProposal>, proposal: AppendedProposal) {
     let at = queue.partition_point(|other| other.index <= proposal.index);
     queue.insert(at, proposal);
 }

@@ -7,7 +7,7 @@ use crate::{Configuration, RaftConfig, RoleKind, Stored};
 struct TestGroup {
     now: Time,
     replicas: Vec<Raft>,
-    committed: Vec<Vec<Bytes>>,
+    committed_payloads: Vec<Vec<Bytes>>,
 }
 
 impl TestGroup {
@@ -20,14 +20,14 @@ impl TestGroup {
             Raft::new(Time(0), RaftConfig::new(GroupId(1), node), stored)
         };
         let replicas = voters.into_iter().map(start).collect();
-        Self { now: Time(0), replicas, committed: vec![Vec::new(); 3] }
+        Self { now: Time(0), replicas, committed_payloads: vec![Vec::new(); 3] }
     }
 
     fn perform_output(&mut self, from: usize, mut output: Output) {
         let mut messages = std::mem::take(&mut output.messages);
         messages.append(&mut output.messages_after_durable);
         let applied = output.committed.last().map(|entry| entry.index);
-        self.committed[from].extend(output.committed.drain(..).map(|entry| entry.payload));
+        self.committed_payloads[from].extend(output.committed.drain(..).map(|entry| entry.payload));
         if let Some(index) = applied {
             self.step(from, Input::Applied { index });
         }
@@ -82,7 +82,7 @@ fn three_replicas_elect_one_and_commit_what_it_proposes() {
     assert_eq!(place, (Term(1), Index(2)));
     group.perform_output(leader, output);
     group.run_until(|group| group.replicas.iter().all(|raft| raft.commit_index() == Index(2)));
-    for committed in &group.committed {
+    for committed in &group.committed_payloads {
         assert_eq!(committed, &[Bytes::new(), payload.clone()]);
     }
     assert_eq!(group.replicas[(leader + 1) % 3].leader(), Some(NodeId(leader as u64 + 1)));

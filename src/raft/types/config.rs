@@ -26,7 +26,7 @@ pub struct Configuration {
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
-    /// The group, for messages and diagnostics.
+    /// The ID of the Raft group, for messages and diagnostics.
     pub group: GroupId,
     /// This replica's node; never 0.
     pub node: NodeId,
@@ -35,7 +35,7 @@ pub struct RaftConfig {
     /// Seeds election timeouts; mix node and group in, or replicas campaign in step. It may be the same at every
     /// start. [`Raft::with_life`](super::super::Raft::with_life) does not use it.
     pub seed: u64,
-    /// A follower campaigns after a random time of one to two such timeouts without a message from its leader.
+    /// The base election timeout. A follower campaigns after a random 1 to 2 times this without leader contact.
     pub election_timeout: Micros,
     /// The time between a leader's heartbeats.
     pub heartbeat_interval: Micros,
@@ -170,18 +170,16 @@ impl Configuration {
         sorted_union([&self.voters, &self.outgoing, &self.learners])
     }
 
-    /// All members but `node`.
     pub(crate) fn other_members(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         self.members().filter(move |&member| member != node)
     }
 
-    /// Returns all voters, old and new, except `node`.
     pub(crate) fn other_voters(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         sorted_union([&self.voters, &self.outgoing, &[]]).filter(move |&voter| voter != node)
     }
 }
 
-/// The union of sorted lists, in order. Node ids begin at one.
+/// Iterates over the union of sorted lists in ascending order. Relies on node IDs being nonzero.
 fn sorted_union(lists: [&[NodeId]; 3]) -> impl Iterator<Item = NodeId> + '_ {
     let first_after = move |last: NodeId| {
         lists.iter().filter_map(|list| list.iter().find(|&&node| node > last)).min().copied()

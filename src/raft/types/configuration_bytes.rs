@@ -103,7 +103,7 @@ impl Configuration {
         Ok(configuration)
     }
 
-    /// Reads a snapshot's configuration, which is empty for a joiner that has received nothing.
+    /// Decodes a snapshot's configuration, which is empty on a joining replica that has received nothing yet.
     pub(crate) fn decode_or_empty(bytes: &[u8]) -> Result<Self, ConfigurationError> {
         if bytes == [0; HEADER_BYTES] { Ok(Self::default()) } else { Self::decode(bytes) }
     }
@@ -172,15 +172,15 @@ fn read_u64s(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
 mod tests {
     use super::*;
 
-    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    fn node_ids(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 
     fn configuration(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> Configuration {
         Configuration {
-            voters: nodes(voters),
-            outgoing: nodes(outgoing),
-            learners: nodes(learners),
+            voters: node_ids(voters),
+            outgoing: node_ids(outgoing),
+            learners: node_ids(learners),
             ..Configuration::default()
         }
     }
@@ -191,8 +191,8 @@ mod tests {
         configuration
     }
 
-    fn staged(voters: &[u64], learners: &[u64], voters_next: &[u64]) -> Configuration {
-        Configuration { voters_next: nodes(voters_next), ..configuration(voters, &[], learners) }
+    fn staged_config(voters: &[u64], learners: &[u64], voters_next: &[u64]) -> Configuration {
+        Configuration { voters_next: node_ids(voters_next), ..configuration(voters, &[], learners) }
     }
 
     #[test]
@@ -212,12 +212,12 @@ mod tests {
         for configuration in [
             configuration(&[1], &[], &[]),
             configuration(&[2, 3], &[1, 2], &[1, 7]),
-            staged(&[1, 2, 3], &[1, 4, 9], &[2, 3, 4]),
+            staged_config(&[1, 2, 3], &[1, 4, 9], &[2, 3, 4]),
             with_incarnations(
                 configuration(&[2, 3], &[1, 2], &[1, 7]),
                 &[(1, 5), (3, u64::MAX), (7, 6)],
             ),
-            Configuration { outgoing: nodes(&[1, 2]), ..staged(&[1], &[2], &[1, 2]) },
+            Configuration { outgoing: node_ids(&[1, 2]), ..staged_config(&[1], &[2], &[1, 2]) },
         ] {
             assert_eq!(Configuration::decode(&configuration.encode()), Ok(configuration));
         }
@@ -236,8 +236,8 @@ mod tests {
             (configuration(&[0, 1], &[], &[]), Order),
             (configuration(&[1], &[], &[1]), VoterAndLearner),
             (configuration(&many, &[], &[]), TooMany),
-            (staged(&[1, 2], &[3], &[4]), Staging),
-            (staged(&[1, 2], &[2, 3], &[2, 3]), VoterAndLearner),
+            (staged_config(&[1, 2], &[3], &[4]), Staging),
+            (staged_config(&[1, 2], &[2, 3], &[2, 3]), VoterAndLearner),
             (with_incarnations(configuration(&[1], &[], &[]), &[(2, 5)]), Incarnations),
             (with_incarnations(configuration(&[1, 2], &[], &[]), &[(2, 5), (1, 5)]), Incarnations),
             (with_incarnations(configuration(&[1, 2], &[], &[]), &[(2, 5), (2, 6)]), Incarnations),

@@ -44,7 +44,7 @@ impl Message {
         encode(self, out);
     }
 
-    /// Reads the message that fills `bytes`.
+    /// Decodes a message from all of `bytes`.
     ///
     /// # Errors
     /// If `bytes` are not exactly one message of a known version.
@@ -59,7 +59,7 @@ impl Entry {
         encode(self, out);
     }
 
-    /// Reads the entry that fills `bytes`.
+    /// Decodes an entry from all of `bytes`.
     ///
     /// # Errors
     /// If `bytes` are not exactly one entry of a known version, or it holds an invalid configuration.
@@ -79,7 +79,7 @@ impl HardState {
         encode(self, out);
     }
 
-    /// Reads the hard state that fills `bytes`.
+    /// Decodes a hard state from all of `bytes`.
     ///
     /// # Errors
     /// If `bytes` are not exactly one hard state of a known version.
@@ -97,10 +97,10 @@ impl SnapshotMeta {
         encode(self, out);
     }
 
-    /// Reads the position and configuration that fill `bytes`. The configuration may be a joiner's empty one.
+    /// Decodes a snapshot's log position and configuration. A joining replica's configuration may be empty.
     ///
     /// # Errors
-    /// If `bytes` are not exactly that, in a known version, or the configuration is invalid.
+    /// If `bytes` are not exactly one encoding of a known version, or the configuration is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         decode(bytes)
     }
@@ -142,7 +142,7 @@ macro_rules! newtype_codec {
     )*};
 }
 
-/// Implements `Field` for a struct, encoded as its fields in the order listed.
+/// Implements `Codec` for a struct, encoded as its fields in the order listed.
 macro_rules! struct_codec {
     ($name:ident { $($field:ident),* }) => {
         impl Codec for $name {
@@ -157,7 +157,7 @@ macro_rules! struct_codec {
     };
 }
 
-/// Implements `Field` for an enum, encoded as a tag byte and then the variant's fields in the order listed.
+/// Implements `Codec` for an enum, encoded as a tag byte and then the variant's fields in the order listed.
 macro_rules! enum_codec {
     ($name:ident, $what:literal, $($tag:literal => $variant:ident $({ $($field:ident),* })?,)*) => {
         impl Codec for $name {

@@ -124,7 +124,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Whether there is nothing to perform.
+    /// Returns whether the output holds no work for the host.
     pub fn is_empty(&self) -> bool {
         let Self {
             messages,
@@ -197,7 +197,7 @@ impl Forwarded {
         self.from
     }
 
-    /// The bytes to be proposed.
+    /// Returns the proposal's payload.
     pub fn payload(&self) -> &Bytes {
         &self.payload
     }

@@ -37,21 +37,21 @@ pub enum Bug {
     CompletionOfAnyTerm,
     /// A late write completion lowers the leader's durable index (openraft#1960: a single-voter group hung).
     LateCompletionTakesBack,
-    /// A candidate's own vote of an earlier term counts in this one.
+    /// A candidate counts its own vote from an earlier term in the current election.
     OwnVoteOfAnyTerm,
 
     // --- commit and append ---
-    /// Entries of earlier terms commit by counting (Raft, section 5.4.2, figure 8).
+    /// Entries of earlier terms commit by counting replicas (Raft, section 5.4.2, figure 8).
     OldTermsCommitByCounting,
     /// A new leader appends no no-op, so entries of earlier terms stay uncommitted.
     NoEntryOnTakingOffice,
-    /// A follower commits as far as its log goes, beyond what the message proves (scylla#9965).
+    /// A follower commits up to the end of its log, beyond the prefix known to match the leader's (scylla#9965).
     FollowerCommitsItsTail,
     /// A heartbeat's commit index is not capped at the follower's match index (scylla#10578).
     HeartbeatCommitsUnproven,
     /// A follower acknowledges its whole log, instead of only the prefix that the append verified.
     AckOfWholeLog,
-    /// An append before the commit index is refused, for ever (scylla#9552).
+    /// A follower rejects appends below its commit index, so the leader retries for ever (scylla#9552).
     RefusesBelowCommit,
     /// An append truncates the follower's log although no term conflicts.
     TruncatesWithoutConflict,
@@ -81,7 +81,7 @@ pub enum Bug {
     PreCandidateAnswersNobody,
     /// A voter's second answer counts as another vote.
     DuplicateVotesCount,
-    /// Votes of both halves of a joint configuration are counted together.
+    /// During joint consensus, the votes of the old and the new voters are counted as one set.
     JointVotesCountTogether,
     /// Learners' votes count.
     LearnersVotesCount,
@@ -101,7 +101,7 @@ pub enum Bug {
     ReadsBeforeCommitInTerm,
     /// A heartbeat response from any round confirms all pending reads (etcd#20418).
     AnyAnswerConfirmsReads,
-    /// One half of a joint configuration confirms reads.
+    /// During joint consensus, a majority of only one of the two voter sets confirms reads.
     ReadsConfirmedByOneHalf,
     /// A forwarded read never times out if its request or response is lost.
     LostForwardedReadHangs,
@@ -111,7 +111,7 @@ pub enum Bug {
     JointEntriesCountTogether,
     /// Learners count for commitment.
     LearnersCount,
-    /// A leader outside the configuration counts itself.
+    /// A leader outside the configuration counts itself towards the quorum.
     RemovedLeaderCountsItself,
     /// A leader does not step down after its removal commits.
     RemovedLeaderStays,
@@ -149,17 +149,17 @@ pub enum Bug {
     RestartedVoterVotesAtOnce,
 
     // --- recovery from data loss ---
-    /// A replica votes although it may have voted already, and forgotten it.
+    /// A replica votes although it may have lost the record of an earlier vote in the same term.
     VotesInDoubt,
     /// The leader counts acknowledgements from a replica that may have lost data.
     ProvisionalAcksCount,
     /// Recovery from data loss ends without asking the other voters for their terms.
     DoubtNeedsNoSurvey,
-    /// A `SurveyResponse` to a request from before the restart is accepted.
+    /// A response to a recovery query (`Survey`) from before the restart is accepted.
     AnySurveyCounts,
     /// A replica with a blank disk assumes that the group is new, and votes immediately.
     BlankReplicaVotesAtOnce,
-    /// A blank replica skips the survey of terms if the configuration names its incarnation, even as a voter.
+    /// A wiped replica skips asking peers for their terms if the configuration names its disk, even as a voter.
     NamedReplicaIsCertain,
     /// A blank replica that replays the log mistakes a later configuration for the group's initial one.
     PastConfigurationIsAFirstStart,
@@ -173,7 +173,7 @@ pub enum Bug {
     LifeNotRecorded,
     /// A restarted follower sends a request before the write that makes its ID unique is durable.
     RequestBeforeLifeIsRecorded,
-    /// A `Survey` keeps its initial request ID after a leader is known, so old responses can match it.
+    /// A recovery query keeps its initial request ID after a leader is known, so old responses can match it.
     SurveyKeepsItsNumber,
     /// A forwarded command is reported as done without checking the committed entry's checksum.
     AnyEntryIsTheSubmittedOne,
@@ -189,7 +189,7 @@ pub enum Bug {
     CopiesAreProposedAgain,
     /// A proposal whose outcome is never learned does not time out (openraft#1747).
     WaiterHangs,
-    /// A follower that waits for a commit hears of it only with the next heartbeat.
+    /// A follower that waits for a commit is sent the commit index only with the next heartbeat.
     CommitWaitsForHeartbeat,
 }
 

@@ -12,7 +12,6 @@ use super::validation::check_member;
 /// The largest command, in bytes.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-/// The maximum number of lanes in a group.
 pub(crate) const LANES_MAX: u16 = 64;
 
 /// The settings of a host. The defaults suit machines in one region.
@@ -118,10 +117,10 @@ impl GroupConfig {
         Self { group, bootstrap: Bootstrap::Create(InitialConfig { members, lanes }) }
     }
 
-    /// A server for a group that exists. One contact that is a member is enough.
+    /// Configures a server that joins an existing group. One contact that is a member is enough.
     ///
     /// If the group does not list this host yet, the contact adds it as a learner. Without contacts, the server waits
-    /// until the group calls it. It never founds a group.
+    /// until a member contacts it. It never creates a group.
     pub fn join<A: Into<Address>>(group: GroupId, contacts: impl IntoIterator<Item = A>) -> Self {
         Self { group, bootstrap: Bootstrap::Join(contacts.into_iter().map(Into::into).collect()) }
     }

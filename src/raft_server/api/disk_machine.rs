@@ -44,8 +44,8 @@ pub trait DiskStateMachine: Sized + 'static {
     /// Makes the commits so far durable, so that the server can trim its log. An error stops the server.
     fn sync(&mut self) -> impl Future<Output = Result<(), BoxError>> + 'static;
 
-    /// Takes a snapshot of the last commit. Fix its contents before you return, since commands go on. After an error the
-    /// server tries again later.
+    /// Takes a snapshot of the last commit. Freeze its contents before you return, because commands keep being applied.
+    /// After an error the server retries later.
     fn take_snapshot(
         &mut self,
         id: SnapshotId,

@@ -12,7 +12,7 @@ pub struct Status {
     pub node: NodeId,
     /// The ID of the server's group.
     pub group: GroupId,
-    /// What this server is doing.
+    /// This server's lifecycle phase.
     pub phase: Phase,
     /// The most recently requested membership; the founders, or empty, while the server looks for its group. May be
     /// stale after a restart until a leader makes contact, so pass a read barrier first.
@@ -46,7 +46,7 @@ impl Status {
     }
 }
 
-/// What a server is doing.
+/// A server's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Phase {

@@ -14,13 +14,13 @@ use crate::api::config::{Bootstrap, GroupConfig};
 use crate::api::error::{ConfigError, Error};
 use crate::api::machine::Replicated;
 use crate::parts::{CHUNK_BYTES_MAX, FRAME_BYTES_MAX, StorageError};
-use crate::protocol::calls::{Call, Export, Request};
+use crate::protocol::calls::{Call, ExportRequest, Request};
 use crate::protocol::export::{ExportPreamble, Import};
 
 const MAGIC: &[u8; 8] = b"SUNSREXP";
 const VERSION: u32 = 1;
 
-/// What an export holds.
+/// Selects which state an export contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExportMode {
@@ -55,7 +55,7 @@ impl<M: Replicated> Handle<M> {
             self.read_barrier().await?;
         }
         let (parts, mut taken) = mpsc::channel(1);
-        let exported = self.call(move |done| Call::Export(Export { has_log, parts, done }));
+        let exported = self.call(move |done| Call::Export(ExportRequest { has_log, parts, done }));
         let writing = async {
             out.write_all(&[&MAGIC[..], &VERSION.to_le_bytes()].concat()).await?;
             let mut checksum = 0;
@@ -110,7 +110,7 @@ impl HostHandle {
         let feeding = async move {
             // If the host stops accepting chunks, its response carries the reason.
             while poll_fn(|context| sender.poll_ready(context)).await.is_ok() {
-                let chunk = parts.next(CHUNK_BYTES_MAX).await?;
+                let chunk = parts.read_chunk(CHUNK_BYTES_MAX).await?;
                 if chunk.is_empty() | sender.start_send(chunk).is_err() {
                     break;
                 }
@@ -140,15 +140,17 @@ impl<R: AsyncRead + Unpin> ExportReader<R> {
             )));
         }
         let (mut preamble, count) =
-            ExportPreamble::decode_header(&self.next(CHUNK_BYTES_MAX).await?)
+            ExportPreamble::decode_header(&self.read_chunk(CHUNK_BYTES_MAX).await?)
                 .map_err(invalid_export)?;
         for _ in 0..count {
-            preamble.push_entry(&self.next(FRAME_BYTES_MAX).await?).map_err(invalid_export)?;
+            preamble
+                .push_entry(&self.read_chunk(FRAME_BYTES_MAX).await?)
+                .map_err(invalid_export)?;
         }
         Ok(preamble)
     }
 
-    async fn next(&mut self, bytes_max: usize) -> Result<Vec<u8>, StorageError> {
+    async fn read_chunk(&mut self, bytes_max: usize) -> Result<Vec<u8>, StorageError> {
         let (length, checksum) = (self.read_u32().await?, self.read_u32().await?);
         if length as usize > bytes_max {
             return Err(invalid_export("a part is too long"));

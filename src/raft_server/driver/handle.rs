@@ -66,7 +66,7 @@ impl HostHandle {
         config: GroupConfig,
         make_empty: impl Fn() -> M + Send + 'static,
     ) -> Pending<Handle<M>> {
-        self.start_with_machine(config, || Ok(SharedMachine::in_memory(make_empty)))
+        self.start_with_machine(config, || Ok(SharedMachine::from_memory_machine(make_empty)))
     }
 
     /// See [`Host::start_on_disk`]. `open` runs on the host's thread. If that takes long beside other groups, open the
@@ -76,7 +76,7 @@ impl HostHandle {
         config: GroupConfig,
         open: impl FnOnce() -> Result<D, BoxError> + Send + 'static,
     ) -> Pending<Handle<OnDisk<D>>> {
-        self.start_with_machine(config, || SharedMachine::on_disk(catch_panic(open)?))
+        self.start_with_machine(config, || SharedMachine::from_disk_machine(catch_panic(open)?))
     }
 
     fn start_with_machine<M: Replicated>(
@@ -304,7 +304,7 @@ impl<M: Replicated> Handle<M> {
     ) -> Pending<T> {
         let (group, number) = (self.group, self.generation);
         self.host.call_sender.run_on_host(move |host, done| {
-            errand(host.and_then(|it| it.server(group, number)), done)
+            errand(host.and_then(|it| it.find_server(group, number)), done)
         })
     }
 }

@@ -107,7 +107,7 @@ impl Host {
         done: Callback<M>,
     ) {
         let (stand_in, SharedMachine { state, machine }) =
-            (make_empty(), SharedMachine::in_memory(make_empty));
+            (make_empty(), SharedMachine::from_memory_machine(make_empty));
         let salvaged =
             move |result: Result<(), Error>| done(result.map(|()| state.replace(stand_in)));
         self.mailbox().push(Request::Salvage(group, machine, Box::new(salvaged)));

@@ -17,7 +17,7 @@ pub(crate) struct SharedMachine<M> {
 }
 
 impl<M: StateMachine> SharedMachine<M> {
-    pub(crate) fn in_memory(make_empty: impl Fn() -> M + 'static) -> Self {
+    pub(crate) fn from_memory_machine(make_empty: impl Fn() -> M + 'static) -> Self {
         let state = Rc::new(RefCell::new(make_empty()));
         Self { machine: Rc::new(MemoryAdapter { state: state.clone(), make_empty }), state }
     }

@@ -1,4 +1,4 @@
-//! How calls of other threads reach a host.
+//! Delivers calls from other threads to a host.
 //!
 //! This is the only place where threads share anything: a queue that carries closures to the host, a slot for each
 //! answer, and the reason for the host's end. A caller on another thread has no other way in.

@@ -11,29 +11,31 @@ use super::records::Pacer;
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::{Error, Reason};
 use crate::parts::{SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog};
-use crate::protocol::calls::Export;
-use crate::protocol::image::{BodyKind, Header, StoredSnapshot};
+use crate::protocol::calls::ExportRequest;
+use crate::protocol::image::{BodyKind, SnapshotHeader, StoredSnapshot};
 use crate::protocol::jobs::{CancelToken, Job, JobResult, LoadedGroup, Pipe};
 use crate::protocol::machine::{Machine, RecordSink, RecordSource};
 
-/// Does one job of one group.
-pub(super) struct Worker<'a, S> {
+/// Runs one background job of one group.
+pub(super) struct JobWorker<'a, S> {
     pub storage: &'a S,
     pub pacer: &'a Pacer<'a>,
     pub group: GroupId,
 }
 
-impl<S: Storage> Worker<'_, S> {
+impl<S: Storage> JobWorker<'_, S> {
     pub(super) async fn run_job(self, job: Job) -> JobResult {
         match job {
-            Job::Load(machine, wanted) => JobResult::Load(self.load(machine, wanted).await),
+            Job::Load(machine, wanted) => JobResult::Load(self.load_group(machine, wanted).await),
             Job::Save(header, source, wanted) => {
-                JobResult::Save(self.save(*header, source, wanted).await)
+                JobResult::Save(self.save_snapshot(*header, source, wanted).await)
             }
             Job::ReceiveSnapshot(header, machine, pipe) => {
-                JobResult::ReceiveSnapshot(self.receive(*header, machine, pipe).await)
+                JobResult::ReceiveSnapshot(self.receive_snapshot(*header, machine, pipe).await)
             }
-            Job::SendSnapshot(taken, pipe) => JobResult::SendSnapshot(self.send(taken, pipe).await),
+            Job::SendSnapshot(taken, pipe) => {
+                JobResult::SendSnapshot(self.send_snapshot(taken, pipe).await)
+            }
             Job::Export(export, front, source, wanted) => {
                 self.export(export, front, source, wanted).await
             }
@@ -56,7 +58,7 @@ impl<S: Storage> Worker<'_, S> {
         }
     }
 
-    async fn load(
+    async fn load_group(
         &self,
         machine: Option<(Rc<dyn Machine>, SnapshotId)>,
         wanted: CancelToken,
@@ -75,7 +77,7 @@ impl<S: Storage> Worker<'_, S> {
         };
         let first =
             reader.read().await?.ok_or_else(|| damage_error("snapshot", group, "it is empty"))?;
-        let (header, mut bytes) = (Header::decode(&first)?, first.len() as u64);
+        let (header, mut bytes) = (SnapshotHeader::decode(&first)?, first.len() as u64);
         if header.cut.newest.base() != group {
             return Err(damage_error("snapshot", group, "it is another group's"));
         }
@@ -95,7 +97,7 @@ impl<S: Storage> Worker<'_, S> {
             && needs_restore(&header, machine.stored())?
         {
             let get = async || {
-                wanted.check()?;
+                wanted.check_cancelled()?;
                 Ok(reader.read().await?.inspect(|chunk| bytes += chunk.len() as u64))
             };
             let mut sink = machine.begin_restore(id);
@@ -108,9 +110,9 @@ impl<S: Storage> Worker<'_, S> {
         Ok(Some((StoredSnapshot { header, bytes }, logs)))
     }
 
-    async fn save(
+    async fn save_snapshot(
         &self,
-        header: Header,
+        header: SnapshotHeader,
         mut source: Box<dyn RecordSource>,
         wanted: CancelToken,
     ) -> Result<StoredSnapshot, Reason> {
@@ -121,7 +123,7 @@ impl<S: Storage> Worker<'_, S> {
         }
         let (mut writer, mut bytes) = (self.storage.create_snapshot(self.group).await?, 0);
         let put = async |chunk: Vec<u8>| {
-            wanted.check()?;
+            wanted.check_cancelled()?;
             bytes += chunk.len() as u64;
             Ok(writer.write(&chunk).await?)
         };
@@ -130,9 +132,9 @@ impl<S: Storage> Worker<'_, S> {
         Ok(StoredSnapshot { header, bytes })
     }
 
-    async fn receive(
+    async fn receive_snapshot(
         &self,
-        header: Header,
+        header: SnapshotHeader,
         (machine, id): (Rc<dyn Machine>, SnapshotId),
         pipe: Pipe,
     ) -> Result<(StoredSnapshot, Box<dyn RecordSink>), Reason> {
@@ -162,9 +164,9 @@ impl<S: Storage> Worker<'_, S> {
         Ok((StoredSnapshot { header, bytes }, sink))
     }
 
-    async fn send(
+    async fn send_snapshot(
         &self,
-        taken: Option<(Box<Header>, Box<dyn RecordSource>)>,
+        taken: Option<(Box<SnapshotHeader>, Box<dyn RecordSource>)>,
         pipe: Pipe,
     ) -> Result<(), Reason> {
         let put = async |chunk| {
@@ -187,14 +189,14 @@ impl<S: Storage> Worker<'_, S> {
 
     async fn export(
         &self,
-        Export { mut parts, done, .. }: Export,
+        ExportRequest { mut parts, done, .. }: ExportRequest,
         front: Vec<Vec<u8>>,
         source: Box<dyn RecordSource>,
         wanted: CancelToken,
     ) -> JobResult {
         let mut put = async |part| {
             let has_room = poll_fn(|context| {
-                wanted.check()?;
+                wanted.check_cancelled()?;
                 parts.poll_ready(context).map_err(|_| Reason::Stopped)
             });
             has_room.await?;
@@ -210,7 +212,7 @@ impl<S: Storage> Worker<'_, S> {
 
     async fn import(
         &self,
-        header: Header,
+        header: SnapshotHeader,
         mut chunks: mpsc::Receiver<Vec<u8>>,
     ) -> Result<StoredSnapshot, Reason> {
         let (mut writer, mut bytes) = self.begin_snapshot(&header).await?;
@@ -226,15 +228,15 @@ impl<S: Storage> Worker<'_, S> {
     }
 
     /// Stores a header-only snapshot, for a state that an on-disk machine has made durable.
-    async fn save_header_only(&self, header: Header) -> Result<StoredSnapshot, Reason> {
-        let header = Header { contents: BodyKind::StoredByMachine, ..header };
+    async fn save_header_only(&self, header: SnapshotHeader) -> Result<StoredSnapshot, Reason> {
+        let header = SnapshotHeader { contents: BodyKind::StoredByMachine, ..header };
         let (writer, bytes) = self.begin_snapshot(&header).await?;
         writer.commit().await?;
         Ok(StoredSnapshot { header, bytes })
     }
 
     /// Begins a snapshot with its header. Returns the writer, and the bytes written.
-    async fn begin_snapshot(&self, header: &Header) -> Result<(S::Writer, u64), Reason> {
+    async fn begin_snapshot(&self, header: &SnapshotHeader) -> Result<(S::Writer, u64), Reason> {
         let (mut writer, chunk) =
             (self.storage.create_snapshot(self.group).await?, header.encode());
         writer.write(&chunk).await?;
@@ -243,7 +245,7 @@ impl<S: Storage> Worker<'_, S> {
 }
 
 /// Whether the machine must be restored from the snapshot. `stored` is an on-disk machine's command count.
-fn needs_restore(header: &Header, stored: Option<u64>) -> Result<bool, Reason> {
+fn needs_restore(header: &SnapshotHeader, stored: Option<u64>) -> Result<bool, Reason> {
     let is_in_machine = header.contents == BodyKind::StoredByMachine;
     let has_records = !is_in_machine && header.cut.index > Index::ZERO;
     match stored {
@@ -251,7 +253,7 @@ fn needs_restore(header: &Header, stored: Option<u64>) -> Result<bool, Reason> {
             "the group's state is in a machine on disk: use start_on_disk".to_owned(),
         )),
         None => Ok(true),
-        // Restore an imported or in-memory machine's snapshot, even if it was loaded once before a crash.
+        // The snapshot has records (it is imported or from an in-memory machine): restore it, even again after a crash.
         Some(count) if has_records && [0, header.commands].contains(&count) => Ok(true),
         Some(count) if !has_records && count >= header.commands => Ok(false),
         Some(count) => Err(Reason::Machine(format!(

@@ -17,7 +17,6 @@ pub(super) struct Mailbox {
     requests: RefCell<Requests>,
     /// Wakes the host's future. `None` if the host is about to take the requests anyway.
     waker: Cell<Option<Waker>>,
-    /// Why the host has ended.
     stop_reason: OnceCell<Reason>,
 }
 
@@ -101,7 +100,6 @@ impl<F: FnOnce(Result<&mut dyn Any, Error>)> OutputSlot for Cell<Option<F>> {
     }
 }
 
-/// Creates a one-shot channel for a command's output.
 pub(super) fn output_channel<T: 'static>() -> (OutputSender, ReplyFuture<T>) {
     let slot = ReplyCell::new();
     (OutputSender::new(slot.clone()), ReplyFuture(slot))

@@ -1,8 +1,8 @@
-//! The protocol's view of a state machine that stores its own state.
+//! Adapts a state machine that stores its own state to the protocol.
 //!
-//! Such a machine is never behind the header that its host has stored, and may be ahead of it, and of the log: it syncs
-//! before the header is written, and loads a snapshot before that snapshot's header is. The replica applies its log from
-//! the header on, and the commands that the machine has are skipped here. So no crash needs a repair.
+//! The machine is never behind the host's stored snapshot header, because it syncs, or loads a snapshot, before that
+//! header is written. It may be ahead of the header and even of the log. The replica replays its log from the header
+//! on, and this adapter skips the commands that are already applied, so no crash needs a repair.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -20,7 +20,7 @@ use crate::protocol::output::OutputSender;
 type MachineFuture<T> = Pin<Box<dyn Future<Output = Result<T, BoxError>>>>;
 
 impl<D: DiskStateMachine> SharedMachine<OnDisk<D>> {
-    pub(crate) fn on_disk(opened: Result<D, BoxError>) -> Result<Self, Reason> {
+    pub(crate) fn from_disk_machine(opened: Result<D, BoxError>) -> Result<Self, Reason> {
         let machine = opened.map_err(fatal_error)?;
         let applied = Cell::new(machine.applied().map_err(fatal_error)?);
         let state = Rc::new(RefCell::new(OnDisk(machine)));

@@ -1,4 +1,4 @@
-//! Moves records between a state machine and the chunks of a snapshot, for a few milliseconds in each turn.
+//! Moves records between a state machine and the chunks of a snapshot, for a few milliseconds per event-loop turn.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -14,19 +14,18 @@ use crate::protocol::machine::{MaybeAsync, RecordSink, RecordSource};
 pub(super) struct Pacer<'a> {
     clock: &'a dyn Fn() -> Time,
     time_slice: Micros,
-    /// When the time slice of the currently polled job ends.
-    ends_at: Cell<Time>,
-    /// Whether a job has yielded until the next event-loop turn. It sets no waker, which would run before the host's I/O.
+    slice_ends_at: Cell<Time>,
+    /// Whether a job has yielded until the next event-loop turn. A waker would resume the job before the host's I/O.
     pub has_paused: Cell<bool>,
 }
 
 impl<'a> Pacer<'a> {
     pub(super) fn new(clock: &'a dyn Fn() -> Time, time_slice: Micros) -> Self {
-        Self { clock, time_slice, ends_at: Cell::default(), has_paused: Cell::new(false) }
+        Self { clock, time_slice, slice_ends_at: Cell::default(), has_paused: Cell::new(false) }
     }
 
     pub(super) fn begin_slice(&self) {
-        self.ends_at.set((self.clock)() + self.time_slice);
+        self.slice_ends_at.set((self.clock)() + self.time_slice);
     }
 
     /// Awaits a state machine operation, then yields until the next event-loop turn if the time slice is used up.
@@ -35,14 +34,14 @@ impl<'a> Pacer<'a> {
             MaybeAsync::Done(result) => result,
             MaybeAsync::Pending(work) => work.await,
         };
-        let mut is_over = (self.clock)() >= self.ends_at.get();
+        let mut is_over = (self.clock)() >= self.slice_ends_at.get();
         self.has_paused.update(|before| before || is_over);
         poll_fn(|_| if std::mem::take(&mut is_over) { Poll::Pending } else { Poll::Ready(()) })
             .await;
         result
     }
 
-    /// Passes the records of `source` to `put` as chunks, after those in `front`, and frees the snapshot.
+    /// Passes the chunks in `front` to `put`, then the records of `source` packed into chunks. Closes `source`.
     pub(super) async fn pack_records(
         &self,
         front: Vec<Vec<u8>>,
@@ -78,7 +77,7 @@ impl<'a> Pacer<'a> {
             let mut unpacker = RecordUnpacker::default();
             while let Some(chunk) = get().await? {
                 let mut rest = &chunk[..];
-                while let Some(record) = unpacker.take(&mut rest)? {
+                while let Some(record) = unpacker.take_record(&mut rest)? {
                     self.run_step(sink.write(&record)).await?;
                 }
             }

@@ -33,7 +33,7 @@ struct ServerState<M> {
     group: GroupId,
     /// Distinguishes successive servers of the group on this host.
     generation: u64,
-    state: Rc<RefCell<M>>,
+    machine: Rc<RefCell<M>>,
     stop_reason: Rc<OnceCell<Reason>>,
 }
 
@@ -42,10 +42,10 @@ impl<M: Replicated> Server<M> {
         host: &Host,
         group: GroupId,
         generation: u64,
-        state: Rc<RefCell<M>>,
+        machine: Rc<RefCell<M>>,
         stop_reason: Rc<OnceCell<Reason>>,
     ) -> Self {
-        Self(Rc::new(ServerState { host: host.clone(), group, generation, state, stop_reason }))
+        Self(Rc::new(ServerState { host: host.clone(), group, generation, machine, stop_reason }))
     }
 
     /// The group's ID.
@@ -113,7 +113,7 @@ impl<M: Replicated> Server<M> {
     /// # Panics
     /// If it is called from within this server's [`StateMachine::apply`](crate::StateMachine::apply).
     pub fn read_stale<R>(&self, query: impl FnOnce(&M) -> R) -> R {
-        query(&self.0.state.borrow())
+        query(&self.0.machine.borrow())
     }
 
     /// Waits, without a timeout, until the group has a leader and this member has caught up. A member that has lost its
@@ -277,7 +277,6 @@ impl<M: Replicated> Server<M> {
         self.call(Call::AwaitStop(done));
     }
 
-    /// Makes a call that carries a command.
     pub(super) fn call_with_command(
         &self,
         command: &[u8],

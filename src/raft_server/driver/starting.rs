@@ -28,7 +28,7 @@ impl Host {
         config: GroupConfig,
         make_empty: F,
     ) -> impl Future<Output = Result<Server<M>, Error>> + use<M, F> {
-        self.start_with_machine(config, Ok(SharedMachine::in_memory(make_empty)))
+        self.start_with_machine(config, Ok(SharedMachine::from_memory_machine(make_empty)))
     }
 
     /// As [`start`](Self::start), for a machine that stores its own state.
@@ -40,7 +40,7 @@ impl Host {
         config: GroupConfig,
         machine: D,
     ) -> impl Future<Output = Result<Server<OnDisk<D>>, Error>> + use<D> {
-        self.start_with_machine(config, SharedMachine::on_disk(Ok(machine)))
+        self.start_with_machine(config, SharedMachine::from_disk_machine(Ok(machine)))
     }
 
     pub(crate) fn start_with_machine<M: Replicated>(
@@ -66,13 +66,15 @@ impl Host {
         let start = Box::new(StartRequest { config, machine, ended: Rc::clone(&ended) });
         let started = move |result: Result<(), Error>| {
             done(result.map(|()| {
-                host.register(group, |number| Server::new(&host, group, number, state, ended))
+                host.register_server(group, |number| {
+                    Server::new(&host, group, number, state, ended)
+                })
             }));
         };
         self.mailbox().push(Request::Start(start, Box::new(started)));
     }
 
-    fn register<M: Replicated>(
+    fn register_server<M: Replicated>(
         &self,
         group: GroupId,
         make: impl FnOnce(u64) -> Server<M>,
@@ -93,8 +95,7 @@ impl Host {
         server
     }
 
-    /// Looks up the server that a handle refers to.
-    pub(super) fn server<M: Replicated>(
+    pub(super) fn find_server<M: Replicated>(
         &self,
         group: GroupId,
         number: u64,

@@ -1,4 +1,4 @@
-//! The host's loop: each poll of its future is one turn of the protocol.
+//! The host's event loop: each poll of its future runs one iteration (turn) of the protocol.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ use sunstar_base::{GroupId, Time};
 
 use super::host::Host;
 use super::inlet::CallReceiver;
-use super::jobs::Worker;
+use super::jobs::JobWorker;
 use super::records::Pacer;
 use crate::api::config::HostConfig;
 use crate::api::error::{Error, Reason};
@@ -47,7 +47,7 @@ impl Host {
         let (remote, remote_calls) = CallReceiver::new();
         let host = Self::with_call_sender(config.node, remote);
         let attendant = CloseGuard { host: host.clone(), remote_calls };
-        Ok((host, run(config, parts, attendant)))
+        Ok((host, run_event_loop(config, parts, attendant)))
     }
 }
 
@@ -70,7 +70,7 @@ impl Drop for CloseGuard {
     }
 }
 
-async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
+async fn run_event_loop<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     config: HostConfig,
     parts: Parts<S, T, D, C>,
     mut attendant: CloseGuard,
@@ -166,7 +166,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
         protocol.begin_turn(self.clock.now(), self.clock.wall());
         self.poll_storage(context, protocol)?;
         if self.pacer.has_paused.get() {
-            // Restart the turn's clock, so that time spent on jobs does not reduce the budget for commands.
+            // Reset the event-loop turn's start time, so that time spent on jobs does not reduce the time for commands.
             protocol.begin_turn(self.clock.now(), self.clock.wall());
         }
         has_more |= self.poll_transport(context, protocol);
@@ -176,7 +176,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
         if protocol.has_stopped() {
             return Poll::Ready(Ok(()));
         }
-        if self.begin_work(protocol) {
+        if self.start_write_and_jobs(protocol) {
             has_more |= self.poll_storage(context, protocol)?;
         }
         has_more |= self.pacer.has_paused.take();
@@ -221,7 +221,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
     }
 
     /// Starts the next log write and queued jobs. Returns whether any started, since they need a first poll.
-    fn begin_work(&mut self, protocol: &mut Protocol) -> bool {
+    fn start_write_and_jobs(&mut self, protocol: &mut Protocol) -> bool {
         let (storage, pacer, running) = (self.storage, self.pacer, self.jobs.len());
         let records = protocol.take_records();
         let has_records = records.is_some();
@@ -231,7 +231,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
         let begin = |(group, job), is_disk_job| RunningJob {
             group,
             is_disk_job,
-            task: Box::pin(Worker { storage, pacer, group }.run_job(job)),
+            task: Box::pin(JobWorker { storage, pacer, group }.run_job(job)),
         };
         for job in protocol.take_jobs() {
             match job.1 {
@@ -257,8 +257,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
     }
 
     fn poll_timer(&mut self, context: &mut Context<'_>, deadline: Time) {
-        // An expired old timer caused this poll and can be dropped. A new timer that has already expired must wake the
-        // task.
+        // Drop the old timer if it has expired, since it caused this poll. If the new one expires at once, wake the task.
         self.timer.take_if(|(at, timer)| deadline < *at || timer.as_mut().poll(context).is_ready());
         if self.timer.is_none() && deadline != NEVER {
             let mut timer: Task<'_, ()> = Box::pin(self.clock.sleep_until(deadline));

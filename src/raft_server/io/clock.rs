@@ -53,7 +53,7 @@ impl Clock for SystemClock {
     }
 
     fn seed(&self) -> u64 {
-        random().expect("Linux has had getrandom since 3.17")
+        random_u64().expect("Linux has had getrandom since 3.17")
     }
 }
 
@@ -61,7 +61,7 @@ impl Clock for SystemClock {
 ///
 /// glommio polls I/O when no task is ready, or else every 100 ms. A host and a caller that wake each other are always
 /// ready, so they would starve the sockets and the disk.
-pub(super) async fn time_sliced<T>(work: impl Future<Output = T>) -> T {
+pub(super) async fn run_time_sliced<T>(work: impl Future<Output = T>) -> T {
     let (mut work, _watchdog) = (pin!(work), watch_executor());
     let (mut pause, mut polls, mut resumed_at) = (None::<Sleep>, 0, SystemClock.now());
     let mut io_polls = IO_POLLS.get();
@@ -83,13 +83,12 @@ pub(super) async fn time_sliced<T>(work: impl Future<Output = T>) -> T {
     .await
 }
 
-/// Records that the executor has just polled I/O, so that [`time_sliced`] need not pause.
+/// Records that the executor has just polled I/O, so that [`run_time_sliced`] need not pause.
 pub(super) fn record_io_poll() {
     IO_POLLS.set(IO_POLLS.get() + 1);
 }
 
-/// A random number from the kernel.
-pub(super) fn random() -> std::io::Result<u64> {
+pub(super) fn random_u64() -> std::io::Result<u64> {
     let mut bytes = [0; 8];
     rustix::io::retry_on_intr(|| getrandom(&mut bytes, GetRandomFlags::empty()))?;
     Ok(u64::from_le_bytes(bytes))
@@ -110,10 +109,10 @@ mod tests {
 
     use super::*;
     use crate::IoBackend;
-    use crate::io::tests::run;
+    use crate::io::tests::run_test;
 
     /// Returns a task that needs glommio to poll its I/O.
-    async fn task_with_io() -> impl Future<Output = ()> {
+    async fn spawn_io_task() -> impl Future<Output = ()> {
         let (mut near, mut far) = UnixStream::pair().unwrap();
         let task = glommio::spawn_local(async move { near.read_exact(&mut [0]).await.unwrap() });
         yield_now().await;
@@ -123,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_sleep_ends_at_its_deadline_however_often_it_is_polled() {
-        run(async {
+        run_test(async {
             let deadline = SystemClock.now() + Micros::from_millis(5);
             let mut sleep = pin!(SystemClock.sleep_until(deadline));
             while poll_once(&mut sleep).await.is_none() {
@@ -137,7 +136,7 @@ mod tests {
     #[test]
     fn a_deadline_that_is_over_lets_the_executor_poll_its_io() {
         or_stand_aside(IoBackend::IoUring.run(async {
-            let task = task_with_io().await;
+            let task = spawn_io_task().await;
             SystemClock.sleep_until(Time(0)).await;
             yield_now().await;
             assert!(poll_once(task).await.is_some());
@@ -150,8 +149,8 @@ mod tests {
             LocalExecutorBuilder::default().io_memory(0).preempt_timer(Duration::from_hours(1));
         let Some(executor) = or_stand_aside(builder.make()) else { return };
         executor.run(async {
-            let (mut task, mut polls) = (pin!(task_with_io().await), 0);
-            time_sliced(async {
+            let (mut task, mut polls) = (pin!(spawn_io_task().await), 0);
+            run_time_sliced(async {
                 while poll_once(&mut task).await.is_none() {
                     polls += 1;
                     assert!(polls < 1_000_000, "the executor polls no I/O");
@@ -164,9 +163,9 @@ mod tests {
 
     #[test]
     fn paced_work_is_not_held_back_while_io_is_polled_anyway() {
-        run(async {
+        run_test(async {
             let (polls, end) = (Cell::new(0), SystemClock.now() + TIME_SLICE + TIME_SLICE);
-            let mut work = pin!(time_sliced(poll_fn(|_| {
+            let mut work = pin!(run_time_sliced(poll_fn(|_| {
                 polls.update(|polls| polls + 1);
                 std::task::Poll::<()>::Pending
             })));

@@ -6,7 +6,7 @@ use std::thread;
 
 use rustix::thread::{CpuSet, sched_setaffinity};
 
-use super::clock::{SystemClock, time_sliced};
+use super::clock::{SystemClock, run_time_sliced};
 use super::disk::DiskStorage;
 use super::refusal::os_error;
 use super::runtime::{IoBackend, spawn};
@@ -97,7 +97,7 @@ impl Host {
         parts: Parts<S, T, D, C>,
     ) -> Result<Self, Error> {
         let (host, work) = Self::new(config, parts)?;
-        spawn(time_sliced(work)).detach();
+        spawn(run_time_sliced(work)).detach();
         Ok(host)
     }
 }
@@ -137,7 +137,7 @@ async fn build_host(
     if io.directory.as_os_str().is_empty() {
         return Err(ConfigError::Setting { setting: "directory", rule: "a path, not empty" }.into());
     }
-    let transport = bind(&config, &io).await?;
+    let transport = bind_transport(&config, &io).await?;
     let storage = match DiskStorage::open(&io.directory, config.node).await {
         Ok(storage) => storage,
         Err(error) => {
@@ -147,10 +147,10 @@ async fn build_host(
     };
     let detector = TimeoutDetector::new(config.election_timeout);
     let (host, work) = Host::new(config, Parts::new(storage, transport, detector, SystemClock))?;
-    Ok((host, time_sliced(work)))
+    Ok((host, run_time_sliced(work)))
 }
 
-async fn bind(config: &HostConfig, io: &IoConfig) -> Result<TcpTransport, Error> {
+async fn bind_transport(config: &HostConfig, io: &IoConfig) -> Result<TcpTransport, Error> {
     let listen = io.listen.as_deref().unwrap_or(config.address.as_str());
     #[cfg(feature = "tls")]
     if let Some(tls) = &io.tls {

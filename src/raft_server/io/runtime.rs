@@ -94,7 +94,7 @@ pub(super) fn is_on_epoll() -> bool {
     ON_EPOLL.with_borrow(|executor| executor.strong_count() > 0)
 }
 
-/// Keeps this thread's executor, which may be the caller's own, from stalling until the result is dropped.
+/// Returns a watchdog that, until dropped, keeps this thread's executor (possibly the caller's own) from stalling.
 pub(super) fn watch_executor() -> Option<Rc<Watchdog>> {
     (!is_on_epoll())
         .then(|| Watchdog::for_executor(glommio::executor().id(), |work| spawn(work).detach()))
@@ -115,7 +115,6 @@ pub(super) enum Task<T> {
 }
 
 impl<T> Task<T> {
-    /// Lets the task run to its end.
     pub(super) fn detach(self) {
         match self {
             Self::Glommio(task) => drop(task.detach()),

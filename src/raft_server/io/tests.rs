@@ -11,7 +11,6 @@ use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use super::runtime::IoBackend;
 use super::timers::sleep;
 
-/// The time after which a test is considered hung.
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A loopback port that the kernel gives to nobody else. It refuses connections, except while a host listens on it.
@@ -34,8 +33,7 @@ impl ReservedPort {
     }
 }
 
-/// Runs a test in an executor of its own.
-pub(super) fn run(test: impl Future<Output = ()>) {
+pub(super) fn run_test(test: impl Future<Output = ()>) {
     let watchdog = async {
         sleep(TEST_TIMEOUT).await;
         panic!("the test hangs");
@@ -43,7 +41,6 @@ pub(super) fn run(test: impl Future<Output = ()>) {
     IoBackend::Auto.run(future::or(test, watchdog)).unwrap();
 }
 
-/// Lets the executor work until the condition holds.
 pub(super) async fn wait_until(holds: impl Fn() -> bool) {
     while !holds() {
         sleep(Duration::from_millis(1)).await;

@@ -47,11 +47,9 @@ type SleepKey = (Instant, u64);
 struct SleepQueue {
     /// The ID of the executor that runs the alarms.
     executor: usize,
-    /// The serial number of the next sleep.
     next_serial: Cell<u64>,
-    /// The wakers of the pending sleeps.
     sleeps: RefCell<BTreeMap<SleepKey, Waker>>,
-    /// The deadlines of the armed glommio timers. The first is already due, or no later than the first sleep.
+    /// The deadlines of the armed glommio timers. The earliest is already due, or no later than any sleep's deadline.
     alarms: RefCell<BTreeSet<Instant>>,
 }
 
@@ -92,7 +90,7 @@ impl Drop for QueuedSleep {
 
 impl SleepQueue {
     fn current() -> Rc<Self> {
-        // An executor that has ended may have leaked its tasks, and its queue with them.
+        // Compare executor IDs, because an earlier executor on this thread may have leaked its tasks and their queue.
         let executor = glommio::executor().id();
         QUEUE.with_borrow(Weak::upgrade).filter(|it| it.executor == executor).unwrap_or_else(|| {
             let queue = Rc::new(Self { executor, ..Self::default() });
@@ -163,7 +161,7 @@ mod tests {
 
     use super::*;
     use crate::IoBackend;
-    use crate::io::tests::run;
+    use crate::io::tests::run_test;
 
     struct PanicOnWake;
 
@@ -175,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_sleep_is_registered_once_however_often_it_is_polled() {
-        run(async {
+        run_test(async {
             let (mut sleep, counted) = (sleep(SLEEP_MAX), Arc::new(PanicOnWake));
             for _ in 0..1_000 {
                 let waker = Waker::from(counted.clone());

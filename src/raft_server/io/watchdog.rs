@@ -28,8 +28,7 @@ thread_local! {
 /// Wakes one executor at intervals, until it is dropped.
 pub(super) struct Watchdog {
     executor: usize,
-    /// Dropping this sender ends the thread.
-    _running: mpsc::Sender<()>,
+    _stop_on_drop: mpsc::Sender<()>,
 }
 
 impl Watchdog {
@@ -39,7 +38,7 @@ impl Watchdog {
         known.unwrap_or_else(|| {
             let (running, rest) = mpsc::channel();
             spawn(Box::pin(run_waker_thread(rest)));
-            let watchdog = Rc::new(Self { executor, _running: running });
+            let watchdog = Rc::new(Self { executor, _stop_on_drop: running });
             WATCHDOG.set(Rc::downgrade(&watchdog));
             watchdog
         })

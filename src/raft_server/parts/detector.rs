@@ -1,4 +1,4 @@
-//! Which other hosts are alive.
+//! Failure detection: decides which other hosts are alive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

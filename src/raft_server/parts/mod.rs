@@ -1,7 +1,7 @@
 //! The components that a host runs on: storage, transport, failure detector and clock. Each is a trait, and all groups
 //! of the host share them.
 //!
-//! The parts stay on the host's thread, so none needs to be `SendSnapshot`. Pass your own to [`Host::new`](crate::Host::new),
+//! The parts stay on the host's thread, so none needs to be `Send`. Pass your own to [`Host::new`](crate::Host::new),
 //! which works on any runtime.
 
 mod clock;

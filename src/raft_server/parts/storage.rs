@@ -60,10 +60,10 @@ pub trait Storage: 'static {
     /// Removes the group's snapshot durably, if it has one.
     fn remove_snapshot(&self, group: GroupId) -> impl Future<Output = Result<(), StorageError>>;
 
-    /// Keeps consecutive entries outside the memory, until the result is dropped. They need not survive a crash.
+    /// Stores consecutive entries outside memory until the result is dropped. They need not survive a crash.
     ///
-    /// A leader spills what is written while a member fetches the snapshot of a machine on disk. After `None`, which is
-    /// the default, or after an error, it keeps the entries in memory.
+    /// A leader spills the entries written while a member fetches an on-disk machine's snapshot. If this returns `None`
+    /// (the default) or an error, the leader keeps the entries in memory.
     fn spill(
         &self,
         entries: Vec<Entry>,
@@ -135,7 +135,7 @@ pub enum Record {
 pub struct StoredLog {
     /// The last term and vote.
     pub hard_state: HardState,
-    /// The data that the member may have lost, according to the last `Record::DataLoss`.
+    /// The data that the member may have lost, according to the last `Record::Doubt`.
     pub doubt: Option<Doubt>,
     /// The index of the last [`Record::Reset`].
     pub reset: Index,

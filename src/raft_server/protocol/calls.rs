@@ -40,7 +40,6 @@ pub(crate) enum Request {
     Stop(Callback<()>),
 }
 
-/// A request to start a server.
 pub(crate) struct StartRequest {
     pub config: GroupConfig,
     pub machine: Rc<dyn Machine>,
@@ -59,18 +58,17 @@ pub(crate) enum Call {
     AwaitReady(Callback<()>),
     /// A membership or leader change, and the current members that it requires, if any.
     Reconfigure(Box<Change>, Option<Box<Members>>, Callback<()>),
-    Export(Export),
+    Export(ExportRequest),
     Metrics(Callback<Metrics>),
     Subscribe(mpsc::Sender<Event>),
     Snapshot(Callback<()>),
     Status(Callback<Status>),
     Stop(Callback<()>),
-    /// Answered when the server has ended.
+    /// Waits until the server has stopped.
     AwaitStop(Callback<()>),
 }
 
-/// A request to export a group's state.
-pub(crate) struct Export {
+pub(crate) struct ExportRequest {
     /// Whether the export includes logged commands that are not applied yet.
     pub has_log: bool,
     pub parts: mpsc::Sender<Vec<u8>>,
@@ -104,7 +102,7 @@ impl Call {
             | Self::ReadBarrier(done)
             | Self::AwaitReady(done)
             | Self::Reconfigure(.., done)
-            | Self::Export(Export { done, .. })
+            | Self::Export(ExportRequest { done, .. })
             | Self::Snapshot(done) => done(Err(error)),
         }
     }

@@ -7,7 +7,6 @@ use sunstar_base::NodeId;
 use crate::api::error::Reason;
 use crate::api::members::{Address, Members};
 
-/// A decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Malformed {
     #[error("it ends early")]
@@ -15,7 +14,7 @@ pub(crate) enum Malformed {
     #[error("it has an invalid {0}")]
     Invalid(&'static str),
     #[error("it has format version {0}, which this program does not know")]
-    Version(u8),
+    UnknownVersion(u8),
 }
 
 impl From<Malformed> for Reason {
@@ -103,65 +102,65 @@ impl<'a> Reader<'a> {
         self.0.split_off(..count).ok_or(Malformed::Truncated)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (array, rest) = self.0.split_first_chunk().ok_or(Malformed::Truncated)?;
         self.0 = rest;
         Ok(*array)
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, Malformed> {
-        self.array().map(u8::from_le_bytes)
+        self.read_array().map(u8::from_le_bytes)
     }
 
     pub(crate) fn u16(&mut self) -> Result<u16, Malformed> {
-        self.array().map(u16::from_le_bytes)
+        self.read_array().map(u16::from_le_bytes)
     }
 
     pub(crate) fn u32(&mut self) -> Result<u32, Malformed> {
-        self.array().map(u32::from_le_bytes)
+        self.read_array().map(u32::from_le_bytes)
     }
 
     pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
-        self.array().map(u64::from_le_bytes)
+        self.read_array().map(u64::from_le_bytes)
     }
 
-    pub(crate) fn flag(&mut self) -> Result<bool, Malformed> {
+    pub(crate) fn read_bool(&mut self) -> Result<bool, Malformed> {
         self.u8().map(|byte| byte != 0)
     }
 
-    pub(crate) fn version(&mut self) -> Result<(), Malformed> {
+    pub(crate) fn check_version(&mut self) -> Result<(), Malformed> {
         match self.u8()? {
             VERSION => Ok(()),
-            other => Err(Malformed::Version(other)),
+            other => Err(Malformed::UnknownVersion(other)),
         }
     }
 
-    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn read_bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = self.u32()?;
         self.take(length as usize)
     }
 
-    pub(crate) fn node(&mut self) -> Result<NodeId, Malformed> {
+    pub(crate) fn read_node(&mut self) -> Result<NodeId, Malformed> {
         let node = NodeId(self.u64()?);
         if node == NodeId(0) { Err(Malformed::Invalid("node ID")) } else { Ok(node) }
     }
 
-    pub(crate) fn address(&mut self) -> Result<&'a str, Malformed> {
-        let text = str::from_utf8(self.bytes()?).ok();
+    pub(crate) fn read_address(&mut self) -> Result<&'a str, Malformed> {
+        let text = str::from_utf8(self.read_bytes()?).ok();
         let fits = |text: &&str| (1..=Address::BYTES_MAX).contains(&text.len());
         text.filter(fits).ok_or(Malformed::Invalid("address"))
     }
 
-    pub(crate) fn member(&mut self) -> Result<(NodeId, Address), Malformed> {
-        Ok((self.node()?, self.address()?.into()))
+    pub(crate) fn read_member(&mut self) -> Result<(NodeId, Address), Malformed> {
+        Ok((self.read_node()?, self.read_address()?.into()))
     }
 
-    pub(crate) fn addresses(&mut self) -> Result<BTreeMap<NodeId, Address>, Malformed> {
-        (0..self.u32()?).map(|_| self.member()).collect()
+    pub(crate) fn read_addresses(&mut self) -> Result<BTreeMap<NodeId, Address>, Malformed> {
+        (0..self.u32()?).map(|_| self.read_member()).collect()
     }
 
-    pub(crate) fn members(&mut self) -> Result<Members, Malformed> {
-        let members = Members { voters: self.addresses()?, learners: self.addresses()? };
+    pub(crate) fn read_members(&mut self) -> Result<Members, Malformed> {
+        let members = Members { voters: self.read_addresses()?, learners: self.read_addresses()? };
         members.check().map_err(|_| Malformed::Invalid("list of members"))?;
         Ok(members)
     }

@@ -23,7 +23,6 @@ const WARNING_INTERVAL: Micros = Micros::from_secs(5);
 /// Reads the monotonic clock during an event-loop turn. Used only to decide when a slow state machine must yield.
 pub(super) type Stopwatch = Box<dyn Fn() -> Time>;
 
-/// The transport's function for validating an address.
 pub(super) type AddressValidator = fn(&Address) -> Result<(), String>;
 
 pub(crate) struct Context {
@@ -117,12 +116,10 @@ impl Context {
         (self.stopwatch)().since(self.now).0 >= self.heartbeat_interval.0 / 4
     }
 
-    /// When a call that is made now times out.
     pub(super) fn request_deadline(&self) -> Time {
         self.now + self.request_timeout
     }
 
-    /// Returns the time `count` election timeouts from now.
     pub(super) fn after_timeouts(&self, count: u64) -> Time {
         self.now + Micros(self.election_timeout.0 * count)
     }

@@ -33,7 +33,7 @@ pub(crate) enum HostMsg<'a> {
     Ping(Option<PingInfo>),
     Pong(Option<PingInfo>),
     Fragment(Fragment<'a>),
-    /// Asks for a description of the group, and perhaps to be added to it.
+    /// Requests a description of the group, and optionally that the sender be added as a member.
     Discover {
         join: bool,
     },
@@ -55,12 +55,12 @@ pub(crate) struct PingInfo {
     /// The ping's sequence number, which its pong echoes (see `link`).
     pub mark: u64,
     pub date: WallTime,
-    pub health: Health,
+    pub health: HostHealth,
 }
 
 /// The conditions that make a host a poor leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Health {
+pub(crate) struct HostHealth {
     pub is_full: bool,
     /// Whether a write of the host's log has stalled recently.
     pub is_slow: bool,
@@ -68,7 +68,6 @@ pub(crate) struct Health {
     pub missed: Vec<NodeId>,
 }
 
-/// A fragment of a large encoded message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fragment<'a> {
     /// The sender's number for the whole message.
@@ -108,12 +107,12 @@ pub(crate) enum GroupMsg<'a> {
     },
     /// Requests a chunk of the receiver's snapshot. The requester picks a random transfer id.
     FetchChunk {
-        transfer: u64,
+        transfer_id: u64,
         sequence: u64,
     },
     /// Answers a fetch. An empty chunk ends the snapshot.
     Chunk {
-        transfer: u64,
+        transfer_id: u64,
         sequence: u64,
         bytes: &'a [u8],
     },
@@ -124,7 +123,7 @@ pub(crate) enum GroupMsg<'a> {
     },
     /// Answers a repeated fetch whose chunk is still being read or in flight.
     ChunkPending {
-        transfer: u64,
+        transfer_id: u64,
     },
     /// The leader rejects a membership change that the recipient proposed.
     Denied {
@@ -133,7 +132,6 @@ pub(crate) enum GroupMsg<'a> {
     },
 }
 
-/// Why a leader rejects a membership change.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Denial {
     Veto(String),
@@ -149,24 +147,23 @@ impl From<Denial> for Reason {
     }
 }
 
-const PING: u8 = 1;
-const PONG: u8 = 2;
-const DISCOVER: u8 = 3;
-const UNINITIALIZED: u8 = 4;
-const GROUP_INFO: u8 = 5;
-const NOT_RUNNING: u8 = 6;
-const RAFT: u8 = 7;
-const ADVANCE_LANE: u8 = 8;
-const SNAPSHOT_OFFER: u8 = 9;
-const FETCH_CHUNK: u8 = 10;
-const CHUNK: u8 = 11;
-const FRAGMENT: u8 = 12;
-const CHUNK_PENDING: u8 = 13;
-const CHANGE_DENIED: u8 = 14;
-const FETCH_PROGRESS: u8 = 15;
+const KIND_PING: u8 = 1;
+const KIND_PONG: u8 = 2;
+const KIND_DISCOVER: u8 = 3;
+const KIND_UNINITIALIZED: u8 = 4;
+const KIND_GROUP_INFO: u8 = 5;
+const KIND_NOT_RUNNING: u8 = 6;
+const KIND_RAFT: u8 = 7;
+const KIND_ADVANCE_LANE: u8 = 8;
+const KIND_SNAPSHOT_OFFER: u8 = 9;
+const KIND_FETCH_CHUNK: u8 = 10;
+const KIND_CHUNK: u8 = 11;
+const KIND_FRAGMENT: u8 = 12;
+const KIND_CHUNK_PENDING: u8 = 13;
+const KIND_CHANGE_DENIED: u8 = 14;
+const KIND_FETCH_PROGRESS: u8 = 15;
 
 impl<'a> Frame<'a> {
-    /// Appends the frame header, which precedes the messages.
     pub(crate) fn encode_head(sender: &Sender<'_>, to: Option<NodeId>, out: &mut Vec<u8>) {
         out.push(VERSION);
         out.put_u64(sender.node.0);
@@ -177,9 +174,12 @@ impl<'a> Frame<'a> {
 
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(bytes);
-        reader.version()?;
-        let sender =
-            Sender { node: reader.node()?, life: reader.u64()?, address: reader.address()? };
+        reader.check_version()?;
+        let sender = Sender {
+            node: reader.read_node()?,
+            life: reader.u64()?,
+            address: reader.read_address()?,
+        };
         let to = Some(NodeId(reader.u64()?)).filter(|to| to.0 != 0);
         Ok(Self { sender, to, notes: Self::decode_messages(reader.0)? })
     }
@@ -189,7 +189,7 @@ impl<'a> Frame<'a> {
     ) -> Result<Vec<(GroupId, HostMsg<'a>)>, Malformed> {
         let (mut reader, mut notes) = (Reader(bytes), Vec::new());
         while !reader.is_empty() {
-            let (kind, group, body) = (reader.u8()?, GroupId(reader.u32()?), reader.bytes()?);
+            let (kind, group, body) = (reader.u8()?, GroupId(reader.u32()?), reader.read_bytes()?);
             notes.extend(HostMsg::decode(kind, Reader(body))?.map(|note| (group, note)));
         }
         Ok(notes)
@@ -225,46 +225,46 @@ impl<'a> HostMsg<'a> {
 
     fn kind(&self) -> u8 {
         match self {
-            Self::Ping(_) => PING,
-            Self::Pong(_) => PONG,
-            Self::Fragment(_) => FRAGMENT,
-            Self::Discover { .. } => DISCOVER,
-            Self::Uninitialized(_) => UNINITIALIZED,
-            Self::GroupInfo(_) => GROUP_INFO,
-            Self::NotRunning => NOT_RUNNING,
-            Self::Group { body: GroupMsg::Raft { .. }, .. } => RAFT,
-            Self::Group { body: GroupMsg::AdvanceLane { .. }, .. } => ADVANCE_LANE,
-            Self::Group { body: GroupMsg::SnapshotOffer { .. }, .. } => SNAPSHOT_OFFER,
-            Self::Group { body: GroupMsg::FetchChunk { .. }, .. } => FETCH_CHUNK,
-            Self::Group { body: GroupMsg::Chunk { .. }, .. } => CHUNK,
-            Self::Group { body: GroupMsg::ChunkPending { .. }, .. } => CHUNK_PENDING,
-            Self::Group { body: GroupMsg::FetchProgress { .. }, .. } => FETCH_PROGRESS,
-            Self::Group { body: GroupMsg::Denied { .. }, .. } => CHANGE_DENIED,
+            Self::Ping(_) => KIND_PING,
+            Self::Pong(_) => KIND_PONG,
+            Self::Fragment(_) => KIND_FRAGMENT,
+            Self::Discover { .. } => KIND_DISCOVER,
+            Self::Uninitialized(_) => KIND_UNINITIALIZED,
+            Self::GroupInfo(_) => KIND_GROUP_INFO,
+            Self::NotRunning => KIND_NOT_RUNNING,
+            Self::Group { body: GroupMsg::Raft { .. }, .. } => KIND_RAFT,
+            Self::Group { body: GroupMsg::AdvanceLane { .. }, .. } => KIND_ADVANCE_LANE,
+            Self::Group { body: GroupMsg::SnapshotOffer { .. }, .. } => KIND_SNAPSHOT_OFFER,
+            Self::Group { body: GroupMsg::FetchChunk { .. }, .. } => KIND_FETCH_CHUNK,
+            Self::Group { body: GroupMsg::Chunk { .. }, .. } => KIND_CHUNK,
+            Self::Group { body: GroupMsg::ChunkPending { .. }, .. } => KIND_CHUNK_PENDING,
+            Self::Group { body: GroupMsg::FetchProgress { .. }, .. } => KIND_FETCH_PROGRESS,
+            Self::Group { body: GroupMsg::Denied { .. }, .. } => KIND_CHANGE_DENIED,
         }
     }
 
     /// Decodes a message. Returns `None` for an unknown kind, which must be skipped during a rolling upgrade.
     fn decode(kind: u8, mut body: Reader<'a>) -> Result<Option<Self>, Malformed> {
         Ok(Some(match kind {
-            PING => Self::Ping(PingInfo::decode(body)?),
-            PONG => Self::Pong(PingInfo::decode(body)?),
-            FRAGMENT => Self::Fragment(Fragment {
+            KIND_PING => Self::Ping(PingInfo::decode(body)?),
+            KIND_PONG => Self::Pong(PingInfo::decode(body)?),
+            KIND_FRAGMENT => Self::Fragment(Fragment {
                 note: body.u64()?,
                 length: body.u32()? as usize,
                 offset: body.u32()? as usize,
                 bytes: body.0,
             }),
-            DISCOVER => Self::Discover { join: body.flag()? },
-            UNINITIALIZED if body.is_empty() => Self::Uninitialized(None),
-            UNINITIALIZED => Self::Uninitialized(Some(decode_founding(&mut body)?)),
-            GROUP_INFO => Self::GroupInfo(Box::new(GroupInfo {
+            KIND_DISCOVER => Self::Discover { join: body.read_bool()? },
+            KIND_UNINITIALIZED if body.is_empty() => Self::Uninitialized(None),
+            KIND_UNINITIALIZED => Self::Uninitialized(Some(decode_founding(&mut body)?)),
+            KIND_GROUP_INFO => Self::GroupInfo(Box::new(GroupInfo {
                 charter: FoundingRecord::decode(&mut body)?,
                 roster: Roster::decode(&mut body)?,
-                has_begun: body.flag()?,
-                is_complete: body.flag()?,
+                has_begun: body.read_bool()?,
+                is_complete: body.read_bool()?,
             })),
-            NOT_RUNNING => Self::NotRunning,
-            RAFT..=CHUNK | CHUNK_PENDING..=FETCH_PROGRESS => {
+            KIND_NOT_RUNNING => Self::NotRunning,
+            KIND_RAFT..=KIND_CHUNK | KIND_CHUNK_PENDING..=KIND_FETCH_PROGRESS => {
                 Self::Group { identity: body.u64()?, body: GroupMsg::decode(kind, body)? }
             }
             _ => return Ok(None),
@@ -274,7 +274,7 @@ impl<'a> HostMsg<'a> {
 
 impl PingInfo {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Health { is_full, is_slow, missed } = &self.health;
+        let HostHealth { is_full, is_slow, missed } = &self.health;
         out.put_u64(self.mark);
         out.put_u64(self.date.0);
         out.extend([*is_full, *is_slow].map(u8::from));
@@ -289,9 +289,9 @@ impl PingInfo {
             return Ok(None);
         }
         let (mark, date) = (body.u64()?, WallTime(body.u64()?));
-        let (is_full, is_slow) = (body.flag()?, body.flag()?);
-        let missed = (0..body.u32()?).map(|_| body.node()).collect::<Result<_, _>>()?;
-        Ok(Some(Self { mark, date, health: Health { is_full, is_slow, missed } }))
+        let (is_full, is_slow) = (body.read_bool()?, body.read_bool()?);
+        let missed = (0..body.u32()?).map(|_| body.read_node()).collect::<Result<_, _>>()?;
+        Ok(Some(Self { mark, date, health: HostHealth { is_full, is_slow, missed } }))
     }
 }
 
@@ -311,7 +311,7 @@ impl<'a> GroupMsg<'a> {
                 out.put_u64(lane_index.0);
                 out.put_u64(merged_index.0);
             }
-            Self::FetchChunk { transfer, sequence }
+            Self::FetchChunk { transfer_id: transfer, sequence }
             | Self::FetchProgress { transfer, chunks: sequence } => {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
@@ -325,8 +325,8 @@ impl<'a> GroupMsg<'a> {
                     Denial::MembersDiffer(members) => out.put_members(members),
                 }
             }
-            Self::ChunkPending { transfer } => out.put_u64(*transfer),
-            Self::Chunk { transfer, sequence, bytes } => {
+            Self::ChunkPending { transfer_id: transfer } => out.put_u64(*transfer),
+            Self::Chunk { transfer_id: transfer, sequence, bytes } => {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
                 out.extend_from_slice(bytes);
@@ -336,28 +336,34 @@ impl<'a> GroupMsg<'a> {
 
     fn decode(kind: u8, mut body: Reader<'a>) -> Result<Self, Malformed> {
         Ok(match kind {
-            RAFT => Self::Raft {
+            KIND_RAFT => Self::Raft {
                 lane: body.u16()?,
                 message: Message::decode(body.0).map_err(|_| Malformed::Invalid("Raft message"))?,
             },
-            ADVANCE_LANE => Self::AdvanceLane { lane: body.u16()?, stamp: WallTime(body.u64()?) },
-            SNAPSHOT_OFFER => Self::SnapshotOffer {
+            KIND_ADVANCE_LANE => {
+                Self::AdvanceLane { lane: body.u16()?, stamp: WallTime(body.u64()?) }
+            }
+            KIND_SNAPSHOT_OFFER => Self::SnapshotOffer {
                 lane: body.u16()?,
                 lane_index: Index(body.u64()?),
                 merged_index: Index(body.u64()?),
             },
-            FETCH_CHUNK => Self::FetchChunk { transfer: body.u64()?, sequence: body.u64()? },
-            CHANGE_DENIED => Self::Denied {
+            KIND_FETCH_CHUNK => {
+                Self::FetchChunk { transfer_id: body.u64()?, sequence: body.u64()? }
+            }
+            KIND_CHANGE_DENIED => Self::Denied {
                 proposal: ProposalId { origin: body.u64()?, attempt: body.u64()? },
-                denial: if body.flag()? {
-                    Denial::Veto(String::from_utf8_lossy(body.bytes()?).into())
+                denial: if body.read_bool()? {
+                    Denial::Veto(String::from_utf8_lossy(body.read_bytes()?).into())
                 } else {
-                    Denial::MembersDiffer(body.members()?)
+                    Denial::MembersDiffer(body.read_members()?)
                 },
             },
-            FETCH_PROGRESS => Self::FetchProgress { transfer: body.u64()?, chunks: body.u64()? },
-            CHUNK_PENDING => Self::ChunkPending { transfer: body.u64()? },
-            _ => Self::Chunk { transfer: body.u64()?, sequence: body.u64()?, bytes: body.0 },
+            KIND_FETCH_PROGRESS => {
+                Self::FetchProgress { transfer: body.u64()?, chunks: body.u64()? }
+            }
+            KIND_CHUNK_PENDING => Self::ChunkPending { transfer_id: body.u64()? },
+            _ => Self::Chunk { transfer_id: body.u64()?, sequence: body.u64()?, bytes: body.0 },
         })
     }
 }

@@ -18,11 +18,11 @@ const CONTINUED_FLAG: u32 = 1 << 31;
 const FRAGMENT_HEADER_BYTES: usize = 4;
 
 /// The header version that has a `contents` field. Older hosts reject it rather than misread the snapshot.
-const VERSION_WITH_CONTENTS: u8 = 2;
+const VERSION_WITH_BODY_KIND: u8 = 2;
 
-/// A snapshot's first chunk: the server's own state at one position in the merged order.
+/// A snapshot's first chunk: the group's metadata, such as its members, at one position in the merged order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct SnapshotHeader {
     pub charter: FoundingRecord,
     pub roster: Roster,
     /// The number of commands applied.
@@ -49,7 +49,7 @@ impl BodyKind {
 
 /// A snapshot that is durable.
 pub(crate) struct StoredSnapshot {
-    pub header: Header,
+    pub header: SnapshotHeader,
     /// The total size of the snapshot's chunks.
     pub bytes: u64,
 }
@@ -60,7 +60,7 @@ impl StoredSnapshot {
     }
 }
 
-impl Header {
+impl SnapshotHeader {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         self.charter.encode(&mut out);
@@ -73,7 +73,7 @@ impl Header {
             BodyKind::StoredByMachine => (1, 0),
             BodyKind::Tombstone => (2, 0),
         };
-        out[0] = VERSION_WITH_CONTENTS;
+        out[0] = VERSION_WITH_BODY_KIND;
         out.push(kind);
         out.put_u64(extra_commands);
         out
@@ -91,8 +91,8 @@ impl Header {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let version = reader.u8()?;
-        if !(VERSION..=VERSION_WITH_CONTENTS).contains(&version) {
-            return Err(Malformed::Version(version));
+        if !(VERSION..=VERSION_WITH_BODY_KIND).contains(&version) {
+            return Err(Malformed::UnknownVersion(version));
         }
         let (charter, roster) = (FoundingRecord::decode(reader)?, Roster::decode(reader)?);
         let commands = reader.u64()?;
@@ -101,7 +101,7 @@ impl Header {
             cut.lanes.keys().copied().eq(charter.log_ids(cut.newest.base()))
                 && configurations.all(|it| it.is_empty() || Configuration::decode(it).is_ok())
         };
-        let cut = Cut::decode(reader.bytes()?).ok().filter(fits);
+        let cut = Cut::decode(reader.read_bytes()?).ok().filter(fits);
         let contents = match if version == VERSION { (0, 0) } else { (reader.u8()?, reader.u64()?) }
         {
             (0, extra_commands) => BodyKind::Records { extra_commands },
@@ -113,7 +113,6 @@ impl Header {
     }
 }
 
-/// Cuts records into chunks.
 #[derive(Default)]
 pub(crate) struct RecordPacker {
     chunk: Vec<u8>,
@@ -145,7 +144,6 @@ impl RecordPacker {
     }
 }
 
-/// Takes the records out of chunks.
 #[derive(Default)]
 pub(crate) struct RecordUnpacker {
     /// The pieces of a record that the next chunk continues.
@@ -154,7 +152,7 @@ pub(crate) struct RecordUnpacker {
 
 impl RecordUnpacker {
     /// Takes the next whole record from the front of `chunk`.
-    pub(crate) fn take<'a>(
+    pub(crate) fn take_record<'a>(
         &mut self,
         chunk: &mut &'a [u8],
     ) -> Result<Option<Cow<'a, [u8]>>, Malformed> {

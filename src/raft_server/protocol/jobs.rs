@@ -9,8 +9,8 @@ use futures_channel::mpsc;
 use sunstar_base::GroupId;
 use sunstar_raft::{EntriesRequest, Entry};
 
-use super::calls::Export;
-use super::image::{Header, StoredSnapshot};
+use super::calls::ExportRequest;
+use super::image::{SnapshotHeader, StoredSnapshot};
 use super::machine::{Machine, RecordSink, RecordSource};
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
@@ -26,17 +26,17 @@ const PIPE_CAPACITY: usize = 2;
 pub(crate) enum Job {
     /// Reads the header of the group's snapshot, and its logs. Restores the machine, if one is given.
     Load(Option<(Rc<dyn Machine>, SnapshotId)>, CancelToken),
-    Save(Box<Header>, Box<dyn RecordSource>, CancelToken),
+    Save(Box<SnapshotHeader>, Box<dyn RecordSource>, CancelToken),
     /// Restores the machine from received chunks, and stores the snapshot (only its header for an on-disk machine).
-    ReceiveSnapshot(Box<Header>, (Rc<dyn Machine>, SnapshotId), Pipe),
+    ReceiveSnapshot(Box<SnapshotHeader>, (Rc<dyn Machine>, SnapshotId), Pipe),
     /// Reads a snapshot into the pipe: the one given, or else the stored one.
-    SendSnapshot(Option<(Box<Header>, Box<dyn RecordSource>)>, Pipe),
+    SendSnapshot(Option<(Box<SnapshotHeader>, Box<dyn RecordSource>)>, Pipe),
     /// Streams an export to its caller: the given leading parts, then the state's records.
-    Export(Export, Vec<Vec<u8>>, Box<dyn RecordSource>, CancelToken),
+    Export(ExportRequest, Vec<Vec<u8>>, Box<dyn RecordSource>, CancelToken),
     /// Stores the header and a caller's chunks as the group's snapshot. Yields a `Save` result.
-    Import(Box<Header>, mpsc::Receiver<Vec<u8>>),
+    Import(Box<SnapshotHeader>, mpsc::Receiver<Vec<u8>>),
     RemoveSnapshot,
-    /// Moves entries of the lane at this position out of memory.
+    /// Moves log entries of the lane with the given index from memory to disk.
     Spill(usize, Vec<Entry>),
     /// Reads spilled entries back for a follower.
     ReadSpill(usize, EntriesRequest, Rc<dyn Spill>),
@@ -63,12 +63,12 @@ pub(crate) enum JobResult {
 pub(crate) struct CancelToken(pub Weak<()>);
 
 impl CancelToken {
-    pub(crate) fn check(&self) -> Result<(), Reason> {
+    pub(crate) fn check_cancelled(&self) -> Result<(), Reason> {
         if self.0.strong_count() > 0 { Ok(()) } else { Err(Reason::Stopped) }
     }
 }
 
-/// The groups whose jobs send or receive a snapshot, once for each job.
+/// The running snapshot transfers of a host, as one group ID per sending or receiving job.
 #[derive(Default)]
 pub(super) struct Transfers {
     pub sending: Vec<GroupId>,
@@ -106,7 +106,6 @@ pub(crate) struct Pipe(Rc<RefCell<PipeBuffer>>);
 #[derive(Default)]
 struct PipeBuffer {
     queue: VecDeque<Vec<u8>>,
-    /// Wakes the job that waits on this pipe.
     waker: Option<Waker>,
 }
 

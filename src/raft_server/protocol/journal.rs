@@ -16,7 +16,7 @@ use crate::parts::Record;
 const STAGED_BYTES_MAX: usize = 16 << 20;
 /// The bytes of commands still accepted on a full disk, so that those in flight can commit and reads continue. The same
 /// amount again is reserved for entries that leaders need. After that, only votes are stored.
-const RESERVE_BYTES: usize = 4 << 20;
+const FULL_DISK_RESERVE_BYTES: usize = 4 << 20;
 /// The reserved disk space that each write uses beyond its entries, because a disk writes whole blocks.
 const WRITE_OVERHEAD_BYTES: usize = 4 << 10;
 
@@ -30,14 +30,13 @@ pub(super) enum AfterWrite {
 
 #[derive(Default)]
 pub(super) struct Journal {
-    staged: Vec<(GroupId, Record)>,
+    staged_records: Vec<(GroupId, Record)>,
     /// The actions that wait for the staged records to become durable.
     staged_actions: Vec<(GroupId, AfterWrite)>,
     /// The actions that wait for the write in flight. `None` if no write is in flight.
     in_flight_actions: Option<Vec<(GroupId, AfterWrite)>>,
     ready_actions: VecDeque<(GroupId, AfterWrite)>,
     staged_bytes: usize,
-    /// When the last write started.
     write_started_at: Time,
     stall_timer_start: Time,
     is_stalled: bool,
@@ -56,7 +55,7 @@ impl Journal {
             self.staged_bytes += entry.cost();
             self.reserve_bytes_used = self.reserve_bytes_used.map(|used| used + entry.cost());
         }
-        self.staged.push((log, record));
+        self.staged_records.push((log, record));
     }
 
     /// Stages the records that reset `log` to an empty log after `(term, index)`, discarding its old state.
@@ -74,7 +73,7 @@ impl Journal {
 
     /// Queues an action for when all records staged so far are durable. [`Self::take_ready`] returns actions in order.
     pub(super) fn when_durable(&mut self, group: GroupId, sequel: AfterWrite) {
-        if !self.staged.is_empty() {
+        if !self.staged_records.is_empty() {
             self.staged_actions.push((group, sequel));
         } else if let Some(after_write) = &mut self.in_flight_actions {
             after_write.push((group, sequel));
@@ -84,13 +83,13 @@ impl Journal {
     }
 
     pub(super) fn take_records(&mut self, now: Time) -> Option<Vec<(GroupId, Record)>> {
-        if self.in_flight_actions.is_some() || self.staged.is_empty() {
+        if self.in_flight_actions.is_some() || self.staged_records.is_empty() {
             return None;
         }
         (self.staged_bytes, self.write_started_at, self.stall_timer_start) = (0, now, now);
         self.reserve_bytes_used = self.reserve_bytes_used.map(|used| used + WRITE_OVERHEAD_BYTES);
         self.in_flight_actions = Some(std::mem::take(&mut self.staged_actions));
-        Some(std::mem::take(&mut self.staged))
+        Some(std::mem::take(&mut self.staged_records))
     }
 
     pub(super) fn write_completed(&mut self, now: Time) {
@@ -114,7 +113,6 @@ impl Journal {
         self.slow_until.take_if(|until| *until <= now);
     }
 
-    /// Returns the time at which the write in flight will count as stalled.
     pub(super) fn stalls_at(&self, election_timeout: Micros) -> Time {
         if self.in_flight_actions.is_some() && !self.is_stalled {
             Fitness::stalls_at(self.stall_timer_start, election_timeout)
@@ -138,10 +136,10 @@ impl Journal {
     pub(super) fn load_level(&self) -> Fitness {
         if self.is_stalled {
             Fitness::Stalled
-        } else if self.reserve_bytes_used >= Some(2 * RESERVE_BYTES + COMMAND_BYTES_MAX) {
+        } else if self.reserve_bytes_used >= Some(2 * FULL_DISK_RESERVE_BYTES + COMMAND_BYTES_MAX) {
             Fitness::Exhausted
         } else if self.staged_bytes >= 2 * STAGED_BYTES_MAX
-            || self.reserve_bytes_used >= Some(RESERVE_BYTES)
+            || self.reserve_bytes_used >= Some(FULL_DISK_RESERVE_BYTES)
         {
             Fitness::Saturated
         } else if self.is_full() || self.is_slow() {

@@ -17,7 +17,6 @@ use sunstar_raft::hosting::Window;
 use super::frame::Fragment;
 
 const WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=16 << 20;
-/// The number of fragments that fill the send window.
 const FRAGMENTS_PER_WINDOW: usize = 4;
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 /// The size limit of queued messages, beyond which new ones are dropped.
@@ -57,42 +56,41 @@ struct SentPing {
     sent_at: Time,
     /// The link's total bytes sent at the time of this ping.
     sent_bytes: u64,
-    in_flight: u64,
+    bytes_in_flight: u64,
     fragment: Option<MessageSlice>,
 }
 
 pub(super) struct Link {
-    window: Window,
+    send_window: Window,
     election_timeout: Micros,
     /// The total bytes acknowledged. Invariant: `acked_bytes <= pinged_bytes <= sent_bytes`.
     acked_bytes: u64,
     bytes_at_last_ping: u64,
     sent_bytes: u64,
     /// The unanswered pings, oldest first.
-    pings: VecDeque<SentPing>,
+    pending_pings: VecDeque<SentPing>,
     /// The messages waiting to be sent. Empty queues are removed.
     queues: BTreeMap<QueueId, VecDeque<MessageSlice>>,
     queued_bytes: usize,
-    /// The queue that was served last.
-    last_served: QueueId,
+    last_served_queue: QueueId,
     /// The fragments to retransmit. They keep their boundaries, by which the receiver detects duplicates.
     lost_fragments: VecDeque<MessageSlice>,
-    /// Suppresses duplicates of each message while it is queued or in flight, and until the given time.
+    /// The recently sent messages. A duplicate is dropped while the original is queued or in flight, and until this time.
     recent_messages: BTreeMap<DedupKey, (Weak<QueuedMessage>, Time)>,
 }
 
 impl Link {
     pub(super) fn new(election_timeout: Micros) -> Self {
         Self {
-            window: Window::new(WINDOW_BYTES, election_timeout),
+            send_window: Window::new(WINDOW_BYTES, election_timeout),
             election_timeout,
             acked_bytes: 0,
             bytes_at_last_ping: 0,
             sent_bytes: 0,
-            pings: VecDeque::new(),
+            pending_pings: VecDeque::new(),
             queues: BTreeMap::new(),
             queued_bytes: 0,
-            last_served: QueueId::Log(GroupId(0)),
+            last_served_queue: QueueId::Log(GroupId(0)),
             lost_fragments: VecDeque::new(),
             recent_messages: BTreeMap::new(),
         }
@@ -110,7 +108,7 @@ impl Link {
         let passes = self.queues.is_empty()
             && self.lost_fragments.is_empty()
             && bytes < LARGE_MESSAGE_BYTES
-            && self.sent_bytes - self.acked_bytes + bytes as u64 <= self.window.bytes();
+            && self.sent_bytes - self.acked_bytes + bytes as u64 <= self.send_window.bytes();
         self.sent_bytes += if passes { bytes as u64 } else { 0 };
         passes
     }
@@ -128,7 +126,7 @@ impl Link {
 
     /// Takes the next slice that the send window allows, and counts it as sent.
     pub(super) fn next_slice(&mut self) -> Option<MessageSlice> {
-        if self.sent_bytes - self.acked_bytes >= self.window.bytes() {
+        if self.sent_bytes - self.acked_bytes >= self.send_window.bytes() {
             return None;
         }
         let part = self.lost_fragments.pop_front().or_else(|| self.take_queued())?;
@@ -137,16 +135,17 @@ impl Link {
     }
 
     fn take_queued(&mut self) -> Option<MessageSlice> {
-        let mut later = self.queues.range((Bound::Excluded(self.last_served), Bound::Unbounded));
-        self.last_served = *later.next().or(self.queues.first_key_value())?.0;
-        let window = usize::try_from(self.window.bytes()).expect("within `WINDOW_BYTES`");
-        let queue = self.queues.get_mut(&self.last_served)?;
+        let mut later =
+            self.queues.range((Bound::Excluded(self.last_served_queue), Bound::Unbounded));
+        self.last_served_queue = *later.next().or(self.queues.first_key_value())?.0;
+        let window = usize::try_from(self.send_window.bytes()).expect("within `WINDOW_BYTES`");
+        let queue = self.queues.get_mut(&self.last_served_queue)?;
         let MessageSlice(parcel, Range { start, end }) = queue.pop_front()?;
         let cut = end.min(start + (window / FRAGMENTS_PER_WINDOW).min(FRAGMENT_BYTES_MAX));
         if cut < end {
             queue.push_front(MessageSlice(parcel.clone(), cut..end));
         } else if queue.is_empty() {
-            self.queues.remove(&self.last_served);
+            self.queues.remove(&self.last_served_queue);
         }
         self.queued_bytes -= cut - start;
         Some(MessageSlice(parcel, start..cut))
@@ -154,34 +153,36 @@ impl Link {
 
     /// Whether an extra ping is needed, because the send window could fill before the next regular pong.
     pub(super) fn needs_ping(&self) -> bool {
-        self.sent_bytes - self.bytes_at_last_ping >= self.window.bytes() / 2
+        self.sent_bytes - self.bytes_at_last_ping >= self.send_window.bytes() / 2
     }
 
     /// Records a ping that follows all bytes sent so far, and shares its frame with the fragment `fragment`, if any.
     pub(super) fn record_ping(&mut self, now: Time, number: u64, fragment: Option<MessageSlice>) {
-        if self.pings.len() >= PENDING_PINGS_MAX
-            && let Some(oldest) = self.pings.iter().position(|mark| mark.fragment.is_none())
+        if self.pending_pings.len() >= PENDING_PINGS_MAX
+            && let Some(oldest) = self.pending_pings.iter().position(|mark| mark.fragment.is_none())
         {
-            self.pings.remove(oldest);
+            self.pending_pings.remove(oldest);
         }
         self.bytes_at_last_ping = self.sent_bytes;
-        let in_flight = self.sent_bytes - self.acked_bytes;
-        self.pings.push_back(SentPing {
+        let bytes_in_flight = self.sent_bytes - self.acked_bytes;
+        self.pending_pings.push_back(SentPing {
             number,
             sent_at: now,
             sent_bytes: self.sent_bytes,
-            in_flight,
+            bytes_in_flight,
             fragment,
         });
     }
 
     /// Handles the pong for ping `number`, which acknowledges all bytes sent before that ping.
     pub(super) fn acknowledge(&mut self, now: Time, number: u64) {
-        let Some(at) = self.pings.iter().position(|mark| mark.number == number) else { return };
-        self.lost_fragments.extend(self.pings.drain(..at).filter_map(|mark| mark.fragment));
-        let mark = self.pings.pop_front().expect("found just now");
+        let Some(at) = self.pending_pings.iter().position(|mark| mark.number == number) else {
+            return;
+        };
+        self.lost_fragments.extend(self.pending_pings.drain(..at).filter_map(|mark| mark.fragment));
+        let mark = self.pending_pings.pop_front().expect("found just now");
         self.acked_bytes = mark.sent_bytes;
-        self.window.acknowledged(now, mark.sent_at, mark.in_flight);
+        self.send_window.acknowledged(now, mark.sent_at, mark.bytes_in_flight);
         let large = mark.fragment.filter(|part| part.0.bytes.len() >= LARGE_MESSAGE_BYTES);
         if let Some((_, until)) =
             large.and_then(|part| self.recent_messages.get_mut(&part.0.subject?))

@@ -1,6 +1,6 @@
 //! A type-erased state machine, so that one host can hold several kinds.
 //!
-//! The protocol only passes sources and sinks on to its jobs, which wait for them.
+//! The protocol never awaits snapshot record sources and sinks; it passes them to background jobs.
 
 use std::pin::Pin;
 
@@ -30,7 +30,6 @@ pub(crate) trait Machine {
     fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink>;
 }
 
-/// Produces the records of a snapshot.
 pub(crate) trait RecordSource {
     /// Returns the next record. Not called again after `None` or an error.
     fn read(&mut self) -> MaybeAsync<'_, Option<Vec<u8>>>;

@@ -47,7 +47,6 @@ use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::Address;
 use crate::parts::{Arrival, FailureDetector, Record};
 
-/// The size limit of `Protocol::member_hints`.
 const MEMBER_HINTS_MAX: usize = 1 << 16;
 
 /// The number of election timeouts without a new fragment, after which an incomplete message is discarded.
@@ -56,7 +55,7 @@ const REASSEMBLY_TIMEOUT_FACTOR: u64 = 30;
 /// The capacity that the command buffer keeps between event-loop turns.
 const COMMAND_BUFFER_BYTES: usize = 1 << 20;
 
-/// All groups of one host.
+/// The protocol state of all groups on one host.
 pub(crate) struct Protocol {
     context: Context,
     reassembler: Reassembler,
@@ -111,7 +110,7 @@ impl Protocol {
                 }
                 None => call.fail(Error::Rejected(Reason::Stopped)),
             },
-            Request::Start(start, done) => match self.check_vacant(start.config.group) {
+            Request::Start(start, done) => match self.check_unused(start.config.group) {
                 Ok(id) => {
                     let rumour = self.member_hints.remove(&id);
                     self.insert(id, |context| Group::start(context, *start, rumour, done));
@@ -119,7 +118,7 @@ impl Protocol {
                 Err(error) => done(Err(error)),
             },
             Request::Import(import, done) => {
-                let vacant = self.check_vacant(import.group);
+                let vacant = self.check_unused(import.group);
                 match vacant.and_then(|id| Ok((id, Importing::new(&mut self.context, *import)?))) {
                     Ok((id, importing)) => {
                         self.insert(id, |context| Group::import(context, id, importing, done));
@@ -127,19 +126,19 @@ impl Protocol {
                     Err(error) => done(Err(error)),
                 }
             }
-            Request::Delete { group, keeps_tombstone, done } => match self.check_vacant(group) {
+            Request::Delete { group, keeps_tombstone, done } => match self.check_unused(group) {
                 Ok(id) => {
                     self.insert(id, |context| Group::delete(context, id, keeps_tombstone, done));
                 }
                 Err(error) => done(Err(error)),
             },
-            Request::Salvage(id, machine, done) => match self.check_vacant(id) {
+            Request::Salvage(id, machine, done) => match self.check_unused(id) {
                 Ok(id) => self.insert(id, |context| Group::salvage(context, id, machine, done)),
                 Err(error) => done(Err(error)),
             },
             Request::Stop(done) => {
                 self.stop_waiters.get_or_insert_default().push(done);
-                self.each_group(Group::begin_stop);
+                self.for_each_group(Group::begin_stop);
             }
         }
     }
@@ -248,7 +247,7 @@ impl Protocol {
         self.stop_waiters.unwrap_or_default()
     }
 
-    fn check_vacant(&self, id: GroupId) -> Result<GroupId, Error> {
+    fn check_unused(&self, id: GroupId) -> Result<GroupId, Error> {
         if self.stop_waiters.is_some() {
             return Err(Error::Rejected(Reason::Stopped));
         }
@@ -385,7 +384,7 @@ impl Protocol {
             self.reassembler.expire(*now - Micros(REASSEMBLY_TIMEOUT_FACTOR * election_timeout.0));
             outbox.retain_links(|node| peers.address(node).is_some());
             for group in self.groups.values() {
-                group.each_member(|node| peers.keep_alive(*now, node));
+                group.for_each_peer(|node| peers.keep_alive(*now, node));
             }
         }
         for node in peers.take_pings(*now) {
@@ -399,15 +398,16 @@ impl Protocol {
 
     fn dispatch_peer_events(&mut self) {
         for event in self.context.peers.take_events() {
-            self.context.outbox.pulse.health.missed = self.context.peers.unreachable().collect();
+            self.context.outbox.pulse.health.missed =
+                self.context.peers.unreachable_nodes().collect();
             if let PeerEvent::Down(node) = event {
                 self.context.outbox.reset(node);
             }
-            self.each_group(|group, context| group.peer_event(context, event));
+            self.for_each_group(|group, context| group.peer_event(context, event));
         }
     }
 
-    fn each_group(&mut self, mut visit: impl FnMut(&mut Group, &mut Context)) {
+    fn for_each_group(&mut self, mut visit: impl FnMut(&mut Group, &mut Context)) {
         for (&id, group) in &mut self.groups {
             visit(group, &mut self.context);
             self.dirty_groups.insert(id);

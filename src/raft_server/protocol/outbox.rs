@@ -38,8 +38,8 @@ struct FrameBuffers {
     address: Address,
     boot_id: u64,
     /// The frames that still accept messages.
-    open: BTreeMap<Recipient, Vec<u8>>,
-    full: Vec<(Recipient, Vec<u8>)>,
+    open_frames: BTreeMap<Recipient, Vec<u8>>,
+    full_frames: Vec<(Recipient, Vec<u8>)>,
 }
 
 impl Outbox {
@@ -54,8 +54,8 @@ impl Outbox {
                 node,
                 address,
                 boot_id,
-                open: BTreeMap::new(),
-                full: Vec::new(),
+                open_frames: BTreeMap::new(),
+                full_frames: Vec::new(),
             },
             links: BTreeMap::new(),
         }
@@ -64,12 +64,12 @@ impl Outbox {
     pub(super) fn send(&mut self, to: NodeId, group: GroupId, note: &HostMsg<'_>) {
         let Some(((queue, subject), link)) = queue_for(group, note).zip(self.links.get_mut(&to))
         else {
-            return note.encode(group, self.frames.open(Recipient::Node(to)));
+            return note.encode(group, self.frames.frame_for(Recipient::Node(to)));
         };
         if subject.is_some_and(|subject| link.is_in_flight(self.now, subject)) {
             return;
         }
-        let frame = self.frames.open(Recipient::Node(to));
+        let frame = self.frames.frame_for(Recipient::Node(to));
         let start = frame.len();
         note.encode(group, frame);
         if !link.try_send_now(frame.len() - start) {
@@ -89,7 +89,7 @@ impl Outbox {
     }
 
     pub(super) fn ping(&mut self, to: NodeId) {
-        let mark = put_ping(&mut self.pulse, self.frames.open(Recipient::Node(to)));
+        let mark = put_ping(&mut self.pulse, self.frames.frame_for(Recipient::Node(to)));
         if let Some(link) = self.links.get_mut(&to) {
             link.record_ping(self.now, mark, None);
             link.forget_delivered(self.now);
@@ -120,19 +120,19 @@ impl Outbox {
     }
 
     pub(super) fn send_to_address(&mut self, to: &Address, group: GroupId, note: &HostMsg<'_>) {
-        note.encode(group, self.frames.open(Recipient::Address(to.clone())));
+        note.encode(group, self.frames.frame_for(Recipient::Address(to.clone())));
     }
 
     /// Answers at the address that the sender gave, whether or not it is a peer.
     pub(super) fn reply(&mut self, to: &Sender<'_>, group: GroupId, note: &HostMsg<'_>) {
-        note.encode(group, self.frames.open(Recipient::Address(to.address.into())));
+        note.encode(group, self.frames.frame_for(Recipient::Address(to.address.into())));
     }
 
     pub(super) fn take_frames(&mut self) -> impl Iterator<Item = (Recipient, Vec<u8>)> {
         let Self { now, pulse, frames, links, .. } = self;
         for (&node, link) in links {
             while let Some(part) = link.next_slice() {
-                let frame = frames.open(Recipient::Node(node));
+                let frame = frames.frame_for(Recipient::Node(node));
                 if let Some(note) = part.as_small_message() {
                     frame.extend_from_slice(note);
                 } else {
@@ -142,20 +142,24 @@ impl Outbox {
                 }
             }
             if link.needs_ping() {
-                link.record_ping(*now, put_ping(pulse, frames.open(Recipient::Node(node))), None);
+                link.record_ping(
+                    *now,
+                    put_ping(pulse, frames.frame_for(Recipient::Node(node))),
+                    None,
+                );
             }
         }
-        frames.full.drain(..).chain(std::iter::from_fn(|| frames.open.pop_first()))
+        frames.full_frames.drain(..).chain(std::iter::from_fn(|| frames.open_frames.pop_first()))
     }
 }
 
 impl FrameBuffers {
     /// Returns the frame for the next message to `to`, starting a new one if necessary.
-    fn open(&mut self, to: Recipient) -> &mut Vec<u8> {
-        if self.open.get(&to).is_some_and(|frame| frame.len() >= FRAME_FULL_BYTES) {
+    fn frame_for(&mut self, to: Recipient) -> &mut Vec<u8> {
+        if self.open_frames.get(&to).is_some_and(|frame| frame.len() >= FRAME_FULL_BYTES) {
             self.close(&to);
         }
-        self.open.entry(to).or_insert_with_key(|to| {
+        self.open_frames.entry(to).or_insert_with_key(|to| {
             let sender =
                 Sender { node: self.node, life: self.boot_id, address: self.address.as_str() };
             let meant = if let Recipient::Node(id) = to { Some(*id) } else { None };
@@ -166,7 +170,7 @@ impl FrameBuffers {
     }
 
     fn close(&mut self, to: &Recipient) {
-        self.full.extend(self.open.remove_entry(to));
+        self.full_frames.extend(self.open_frames.remove_entry(to));
     }
 }
 
@@ -181,9 +185,9 @@ fn put_ping(pulse: &mut PingInfo, frame: &mut Vec<u8>) -> u64 {
 /// probes the outcome of earlier appends.
 fn queue_for(group: GroupId, note: &HostMsg<'_>) -> Option<(QueueId, Option<DedupKey>)> {
     match *note {
-        HostMsg::Group { body: GroupMsg::Chunk { transfer, sequence, .. }, .. } => {
-            Some((QueueId::Snapshot(group), Some(DedupKey::Chunk { transfer, sequence })))
-        }
+        HostMsg::Group {
+            body: GroupMsg::Chunk { transfer_id: transfer, sequence, .. }, ..
+        } => Some((QueueId::Snapshot(group), Some(DedupKey::Chunk { transfer, sequence }))),
         HostMsg::Group { body: GroupMsg::Raft { lane, ref message }, .. } => {
             let (log, term) = (group.with_lane(lane), message.term);
             match &message.body {

@@ -19,10 +19,9 @@ pub(crate) struct ProposalId {
     pub attempt: u64,
 }
 
-/// An entry's bytes before they are logged.
+/// A buffer in which an entry's payload is built before it is logged.
 pub(super) struct PayloadBuf(Vec<u8>);
 
-/// A decoded entry payload.
 pub(super) enum Payload<'a> {
     Commands(Commands<'a>),
     Change(Change),
@@ -90,7 +89,7 @@ impl<'a> Payload<'a> {
             KIND_COMMANDS => {
                 let mut rest = reader.clone();
                 while !rest.is_empty() {
-                    rest.bytes()?;
+                    rest.read_bytes()?;
                 }
                 Ok(Self::Commands(Commands(reader)))
             }
@@ -104,11 +103,12 @@ impl<'a> Payload<'a> {
         Self::decode_request(payload).map(|(change, _)| change)
     }
 
-    /// Decodes a payload's change and the members that it requires. Only the leader checks those, before appending.
+    /// Decodes a membership or leader change and its expected current members, which only the leader checks, before
+    /// appending.
     pub(super) fn decode_request(payload: &[u8]) -> Option<(Change, Option<Members>)> {
         let body = payload.get(HEADER_BYTES..).filter(|_| payload[0] == KIND_CHANGE)?;
         let mut reader = Reader(body);
-        Some((Change::decode(&mut reader).ok()?, reader.members().ok()))
+        Some((Change::decode(&mut reader).ok()?, reader.read_members().ok()))
     }
 }
 
@@ -119,7 +119,7 @@ impl<'a> Commands<'a> {
     }
 
     /// Returns the encoded size of the remaining commands.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn remaining_bytes(&self) -> usize {
         self.0.0.len()
     }
 }
@@ -128,6 +128,6 @@ impl<'a> Iterator for Commands<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {
-        self.0.bytes().ok()
+        self.0.read_bytes().ok()
     }
 }

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 
 use super::deadline::NEVER;
-use super::frame::{Health, PingInfo, Sender};
+use super::frame::{HostHealth, PingInfo, Sender};
 use crate::api::config::HostConfig;
 use crate::api::members::Address;
 use crate::parts::FailureDetector;
 
-/// The election timeouts between refreshes of the peers from the groups' members. A peer is retained twice as long.
+/// How often the peer list is refreshed from the groups' members, in election timeouts. A peer is kept twice as long.
 const REFRESH_PERIOD_FACTOR: u64 = 10;
 
 /// A change in a peer's liveness, delivered to all groups.
@@ -89,7 +89,7 @@ impl Peers {
         self.by_node.get(&node).is_some_and(Peer::is_up)
     }
 
-    pub(super) fn unreachable(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn unreachable_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.by_node
             .iter()
             .filter(|(_, peer)| matches!(peer.last_event, Some(PeerEvent::Down(_))))
@@ -101,7 +101,7 @@ impl Peers {
     }
 
     /// Returns a peer's last reported health, or `None` if the peer is down or reports none.
-    pub(super) fn health(&self, node: NodeId) -> Option<&Health> {
+    pub(super) fn health(&self, node: NodeId) -> Option<&HostHealth> {
         self.ping_info(node).map(|(pulse, _)| &pulse.health)
     }
 
@@ -134,7 +134,7 @@ impl Peers {
     /// Registers a group member's address. A live peer keeps its address, because the member list may be stale.
     pub(super) fn register(&mut self, now: Time, node: NodeId, address: &Address) {
         if node != self.own_id {
-            let peer = self.entry(now, node, address.as_str());
+            let peer = self.get_or_insert(now, node, address.as_str());
             if !peer.is_up() {
                 peer.address.clone_from(address);
             }
@@ -154,11 +154,12 @@ impl Peers {
 
     /// Records a received frame. Returns whether its sender is the peer that it claims to be.
     ///
-    /// A peer may move, but only while nobody answers at its old address, or two processes could act as one member.
-    /// Only a host with running groups pings, so an empty one that was given a used ID moves nothing.
+    /// A peer's address may change only while the old address is silent, or two processes could act as one member. The
+    /// frame must also contain a ping, which only hosts with running groups send, so an empty host with a reused ID
+    /// changes nothing.
     pub(super) fn record_frame(&mut self, now: Time, sender: &Sender<'_>, pings: bool) -> bool {
         let remembered_until = now + self.election_timeout;
-        let peer = self.entry(now, sender.node, sender.address);
+        let peer = self.get_or_insert(now, sender.node, sender.address);
         if peer.address.as_str() != sender.address {
             if peer.is_up() || !pings {
                 return false;
@@ -223,7 +224,7 @@ impl Peers {
         }
         let is_long =
             |node: &NodeId| self.by_node[node].last_event_at + self.election_timeout <= now;
-        let long_missed = self.unreachable().filter(is_long).collect();
+        let long_missed = self.unreachable_nodes().filter(is_long).collect();
         self.has_news |=
             std::mem::replace(&mut self.long_down_nodes, long_missed) != self.long_down_nodes;
         all.retain(|node| self.by_node[node].retained_until > now);
@@ -242,7 +243,7 @@ impl Peers {
         }
     }
 
-    fn entry(&mut self, now: Time, node: NodeId, address: &str) -> &mut Peer {
+    fn get_or_insert(&mut self, now: Time, node: NodeId, address: &str) -> &mut Peer {
         self.by_node.entry(node).or_insert_with(|| Peer {
             address: address.into(),
             boot_id: None,

@@ -14,9 +14,10 @@ use crate::api::machine::MemberChange;
 use crate::api::members::{Address, Members};
 use crate::api::validation::check_member;
 
-/// The incarnation of every member. Raft lets an empty learner with a listed incarnation finish recovery without a
-/// response from every voter, which it must do to replace a dead one. One value for all disks is safe for that.
-pub(super) const INCARNATION: Incarnation = Incarnation(1);
+/// The incarnation that every member is given. With a listed incarnation, Raft lets an empty learner finish recovery
+/// without a response from every voter, as it must to replace a dead voter. Sharing one value among all disks is safe
+/// for this.
+pub(super) const MEMBER_INCARNATION: Incarnation = Incarnation(1);
 
 /// The first membership generation of an imported group. Other groups never reach it.
 pub(super) const IMPORT_GENERATION: u64 = 1 << 48;
@@ -62,10 +63,9 @@ impl FoundingRecord {
     pub(super) fn first_configuration(&self) -> Configuration {
         let members = &self.founding.members;
         let voters: Vec<NodeId> = members.voters.keys().copied().collect();
-        configuration(&voters, &members.all().map(|(node, _)| node).collect())
+        raft_config(&voters, &members.all().map(|(node, _)| node).collect())
     }
 
-    /// The IDs of the group's logs.
     pub(crate) fn log_ids(&self, group: GroupId) -> impl Iterator<Item = GroupId> + use<> {
         (0..self.founding.lanes).map(move |lane| group.with_lane(lane))
     }
@@ -86,17 +86,17 @@ pub(super) fn encode_founding(founding: &InitialConfig, out: &mut Vec<u8>) {
 }
 
 pub(super) fn decode_founding(reader: &mut Reader<'_>) -> Result<InitialConfig, Malformed> {
-    let founding = InitialConfig { lanes: reader.u16()?, members: reader.members()? };
+    let founding = InitialConfig { lanes: reader.u16()?, members: reader.read_members()? };
     founding.check().map_err(|_| Malformed::Invalid("number of lanes"))?;
     Ok(founding)
 }
 
 /// Builds the Raft configuration with the sorted `voters`, and all other `members` as learners.
-pub(super) fn configuration(voters: &[NodeId], members: &BTreeSet<NodeId>) -> Configuration {
+pub(super) fn raft_config(voters: &[NodeId], members: &BTreeSet<NodeId>) -> Configuration {
     Configuration {
         voters: voters.to_vec(),
         learners: members.iter().copied().filter(|node| !voters.contains(node)).collect(),
-        incarnations: members.iter().map(|&node| (node, INCARNATION)).collect(),
+        incarnations: members.iter().map(|&node| (node, MEMBER_INCARNATION)).collect(),
         ..Configuration::default()
     }
 }
@@ -114,7 +114,7 @@ impl Roster {
         self.generation >= IMPORT_GENERATION
     }
 
-    /// The addresses of the voters that are not among those of `founders`.
+    /// Returns the addresses of the voters that `founders` does not list as voters at the same address.
     pub(super) fn voters_not_in<'a>(
         &'a self,
         founders: &'a Members,
@@ -172,7 +172,6 @@ impl Roster {
         Ok((old != members).then_some(MemberChange { old, new: members, version: self.generation }))
     }
 
-    /// Whether the roster already reflects `change`.
     pub(super) fn reflects_change(&self, change: &Change) -> bool {
         match change {
             Change::SetMembers(members) => self.members == *members,
@@ -197,8 +196,8 @@ impl Roster {
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let (generation, members, leavers) =
-            (reader.u64()?, reader.members()?, reader.addresses()?);
-        let chosen = (0..reader.u32()?).map(|_| Ok((reader.u16()?, reader.node()?)));
+            (reader.u64()?, reader.read_members()?, reader.read_addresses()?);
+        let chosen = (0..reader.u32()?).map(|_| Ok((reader.u16()?, reader.read_node()?)));
         Ok(Self { generation, members, leavers, leaders: chosen.collect::<Result<_, _>>()? })
     }
 }
@@ -216,7 +215,6 @@ impl Change {
         }
     }
 
-    /// The addresses that the change names.
     pub(super) fn addresses(&self) -> Vec<(NodeId, &Address)> {
         match self {
             Self::SetMembers(members) => members.all().collect(),
@@ -255,12 +253,12 @@ impl Change {
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         match reader.u8()? {
-            1 => reader.members().map(Self::SetMembers),
-            2 => reader.member().map(|(node, address)| Self::AddVoter(node, address)),
-            3 => reader.member().map(|(node, address)| Self::AddLearner(node, address)),
-            4 => reader.member().map(|(node, address)| Self::AdmitJoiner(node, address)),
-            5 => reader.node().map(Self::Remove),
-            6 => Ok(Self::SetLeader(reader.u16()?, reader.node()?)),
+            1 => reader.read_members().map(Self::SetMembers),
+            2 => reader.read_member().map(|(node, address)| Self::AddVoter(node, address)),
+            3 => reader.read_member().map(|(node, address)| Self::AddLearner(node, address)),
+            4 => reader.read_member().map(|(node, address)| Self::AdmitJoiner(node, address)),
+            5 => reader.read_node().map(Self::Remove),
+            6 => Ok(Self::SetLeader(reader.u16()?, reader.read_node()?)),
             _ => Err(Malformed::Invalid("kind of change")),
         }
     }

@@ -9,9 +9,9 @@ use sunstar_raft::{Message, MessageBody};
 
 use super::codec::{Malformed, PutFields};
 use super::frame::{
-    Denial, Fragment, Frame, GroupInfo, GroupMsg, Health, HostMsg, PingInfo, Sender,
+    Denial, Fragment, Frame, GroupInfo, GroupMsg, HostHealth, HostMsg, PingInfo, Sender,
 };
-use super::image::{BodyKind, Header, RecordPacker, RecordUnpacker};
+use super::image::{BodyKind, RecordPacker, RecordUnpacker, SnapshotHeader};
 use super::payload::{Payload, PayloadBuf, ProposalId};
 use super::roster::{Change, FoundingRecord, Roster};
 use crate::api::config::InitialConfig;
@@ -26,28 +26,28 @@ fn founding_record() -> FoundingRecord {
     FoundingRecord { identity: 0xEF, founding: InitialConfig { members, lanes: 2 } }
 }
 
-fn roster() -> Roster {
+fn sample_roster() -> Roster {
     let (leavers, chosen) = ([(NodeId(3), "c".into())].into(), [(1, NodeId(1))].into());
     Roster { generation: 4, members: "1=a".parse().expect("a list"), leavers, leaders: chosen }
 }
 
-fn header() -> Header {
+fn sample_header() -> SnapshotHeader {
     let mut cut = Cut::first(founding_record().log_ids(GROUP));
     cut.lanes.get_mut(&GROUP).expect("lane 0").configuration =
         founding_record().first_configuration().encode();
-    Header {
+    SnapshotHeader {
         charter: founding_record(),
-        roster: roster(),
+        roster: sample_roster(),
         commands: 6,
         cut,
         contents: BodyKind::PLAIN,
     }
 }
 
-fn messages() -> Vec<HostMsg<'static>> {
+fn sample_messages() -> Vec<HostMsg<'static>> {
     let description = GroupInfo {
         charter: founding_record(),
-        roster: roster(),
+        roster: sample_roster(),
         has_begun: true,
         is_complete: false,
     };
@@ -57,8 +57,8 @@ fn messages() -> Vec<HostMsg<'static>> {
         GroupMsg::Raft { lane: 1, message },
         GroupMsg::AdvanceLane { lane: 1, stamp: WallTime(7) },
         GroupMsg::SnapshotOffer { lane: 1, lane_index: Index(7), merged_index: Index(8) },
-        GroupMsg::FetchChunk { transfer: 7, sequence: 8 },
-        GroupMsg::Chunk { transfer: 7, sequence: 8, bytes: b"xy" },
+        GroupMsg::FetchChunk { transfer_id: 7, sequence: 8 },
+        GroupMsg::Chunk { transfer_id: 7, sequence: 8, bytes: b"xy" },
     ];
     let plain = [
         HostMsg::Ping(None),
@@ -72,7 +72,7 @@ fn messages() -> Vec<HostMsg<'static>> {
     plain.into_iter().chain(words.map(|body| HostMsg::Group { identity: 0xEF, body })).collect()
 }
 
-fn changes() -> [Change; 6] {
+fn sample_changes() -> [Change; 6] {
     [
         Change::SetMembers(founding_record().founding.members),
         Change::AddVoter(NodeId(2), "b".into()),
@@ -86,24 +86,24 @@ fn changes() -> [Change; 6] {
 fn frame() -> Vec<u8> {
     let mut bytes = Vec::new();
     Frame::encode_head(&SENDER, Some(NodeId(2)), &mut bytes);
-    for note in messages() {
+    for note in sample_messages() {
         note.encode(GROUP, &mut bytes);
     }
     bytes
 }
 
-fn payloads() -> Vec<Vec<u8>> {
+fn sample_payloads() -> Vec<Vec<u8>> {
     let mut commands = PayloadBuf::for_commands();
     commands.push(b"xy");
     commands.push(b"");
-    let drafts = changes()
+    let drafts = sample_changes()
         .map(|change| PayloadBuf::from_change(&change, None))
         .into_iter()
         .chain([commands]);
     drafts.map(|mut draft| draft.with_id(PROPOSAL_ID).to_vec()).collect()
 }
 
-fn hex(bytes: &[u8]) -> String {
+fn hex_dump(bytes: &[u8]) -> String {
     let mut text = String::new();
     for line in bytes.chunks(48) {
         for byte in line {
@@ -114,7 +114,7 @@ fn hex(bytes: &[u8]) -> String {
     text
 }
 
-fn pack(records: &[Vec<u8>]) -> Vec<Vec<u8>> {
+fn pack_records(records: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let (mut packer, mut chunks) = (RecordPacker::default(), Vec::new());
     for record in records {
         packer.push(record.clone());
@@ -123,10 +123,10 @@ fn pack(records: &[Vec<u8>]) -> Vec<Vec<u8>> {
     chunks.into_iter().chain(packer.finish()).collect()
 }
 
-fn unpack(chunks: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Malformed> {
+fn unpack_records(chunks: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Malformed> {
     let (mut unpacker, mut records) = (RecordUnpacker::default(), Vec::new());
     for mut chunk in chunks.iter().map(Vec::as_slice) {
-        while let Some(record) = unpacker.take(&mut chunk)? {
+        while let Some(record) = unpacker.take_record(&mut chunk)? {
             records.push(record.into());
         }
     }
@@ -135,33 +135,33 @@ fn unpack(chunks: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Malformed> {
 
 #[test]
 fn version_1_encodings_are_stable() {
-    let line = |name: &str, bytes: &[u8]| format!("{name} {}\n", hex(bytes).replace('\n', ""));
+    let line = |name: &str, bytes: &[u8]| format!("{name} {}\n", hex_dump(bytes).replace('\n', ""));
     let mut bytes = Vec::new();
     Frame::encode_head(&SENDER, Some(NodeId(2)), &mut bytes);
     let mut lines = line("head", &bytes);
-    for note in messages() {
+    for note in sample_messages() {
         bytes.clear();
         note.encode(GROUP, &mut bytes);
         lines += &line("note", &bytes);
     }
-    lines.extend(payloads().iter().map(|payload| line("entry", payload)));
-    lines += &line("header", &header().encode());
-    lines += &line("records", &pack(&[b"xy".to_vec(), Vec::new()])[0]);
+    lines.extend(sample_payloads().iter().map(|payload| line("entry", payload)));
+    lines += &line("header", &sample_header().encode());
+    lines += &line("records", &pack_records(&[b"xy".to_vec(), Vec::new()])[0]);
     expect_file!["../../../schema/raft-frames.hex"].assert_eq(&lines);
-    let long = pack(&[vec![7; CHUNK_BYTES_MAX - 3]]);
+    let long = pack_records(&[vec![7; CHUNK_BYTES_MAX - 3]]);
     expect![[r#"
         fcff0f8007
         0100000007
     "#]]
-    .assert_eq(&(hex(&long[0][..5]) + &hex(&long[1])));
+    .assert_eq(&(hex_dump(&long[0][..5]) + &hex_dump(&long[1])));
 }
 
 #[test]
 fn later_encodings_are_stable() {
-    let health = Health { is_full: true, is_slow: false, missed: vec![NodeId(3)] };
-    let members = roster().members;
+    let health = HostHealth { is_full: true, is_slow: false, missed: vec![NodeId(3)] };
+    let members = sample_roster().members;
     let words = [
-        GroupMsg::ChunkPending { transfer: 7 },
+        GroupMsg::ChunkPending { transfer_id: 7 },
         GroupMsg::Denied { proposal: PROPOSAL_ID, denial: Denial::Veto("no".to_owned()) },
         GroupMsg::Denied { proposal: PROPOSAL_ID, denial: Denial::MembersDiffer(members.clone()) },
         GroupMsg::FetchProgress { transfer: 7, chunks: 8 },
@@ -175,14 +175,14 @@ fn later_encodings_are_stable() {
         let mut bytes = Vec::new();
         note.encode(GROUP, &mut bytes);
         assert_eq!(Frame::decode_messages(&bytes), Ok(vec![(GROUP, note)]));
-        lines += &hex(&bytes);
+        lines += &hex_dump(&bytes);
     }
     for contents in
         [BodyKind::Records { extra_commands: 7 }, BodyKind::StoredByMachine, BodyKind::Tombstone]
     {
-        let bytes = Header { contents, ..header() }.encode();
-        assert_eq!((bytes[0], Header::decode(&bytes).unwrap().contents), (2, contents));
-        lines += &hex(&bytes[header().encode().len()..]);
+        let bytes = SnapshotHeader { contents, ..sample_header() }.encode();
+        assert_eq!((bytes[0], SnapshotHeader::decode(&bytes).unwrap().contents), (2, contents));
+        lines += &hex_dump(&bytes[sample_header().encode().len()..]);
     }
     let change = Change::Remove(NodeId(2));
     let conditional = PayloadBuf::from_change(&change, Some(&members));
@@ -199,16 +199,16 @@ fn later_encodings_are_stable() {
         010000000000000000
         020000000000000000
         0200000000000000000000000000000000050200000000000000010000000100000000000000010000006100000000
-    "#]].assert_eq(&(lines + &hex(conditional.bytes())));
+    "#]].assert_eq(&(lines + &hex_dump(conditional.bytes())));
 }
 
 #[test]
 fn encodings_round_trip() {
-    let notes = messages().into_iter().map(|note| (GROUP, note)).collect();
+    let notes = sample_messages().into_iter().map(|note| (GROUP, note)).collect();
     assert_eq!(Frame::decode(&frame()), Ok(Frame { sender: SENDER, to: Some(NodeId(2)), notes }));
-    assert_eq!(Header::decode(&header().encode()).unwrap(), header());
-    let mut changes = changes().into_iter();
-    for payload in payloads() {
+    assert_eq!(SnapshotHeader::decode(&sample_header().encode()).unwrap(), sample_header());
+    let mut changes = sample_changes().into_iter();
+    for payload in sample_payloads() {
         assert_eq!(ProposalId::from_payload(&payload), Some(PROPOSAL_ID));
         match Payload::decode(&payload).unwrap() {
             Payload::Change(change) => assert_eq!(Some(change), changes.next()),
@@ -222,36 +222,36 @@ fn encodings_round_trip() {
 fn records_of_any_length_are_cut_into_chunks_and_joined_again() {
     for length in (CHUNK_BYTES_MAX - 13..CHUNK_BYTES_MAX - 2).chain([0, 2 * CHUNK_BYTES_MAX]) {
         let records = [vec![1; length], Vec::new(), vec![2; 3], Vec::new()];
-        let chunks = pack(&records);
+        let chunks = pack_records(&records);
         assert!(chunks.iter().all(|chunk| (1..=CHUNK_BYTES_MAX).contains(&chunk.len())));
-        assert!(unpack(&chunks).unwrap() == records, "{length}");
+        assert!(unpack_records(&chunks).unwrap() == records, "{length}");
     }
-    assert_eq!(pack(&[]).len(), 0);
-    assert!(unpack(&pack(&[vec![1; CHUNK_BYTES_MAX]])[..1]).is_err());
+    assert_eq!(pack_records(&[]).len(), 0);
+    assert!(unpack_records(&pack_records(&[vec![1; CHUNK_BYTES_MAX]])[..1]).is_err());
 }
 
 #[test]
 fn truncated_input_gives_an_error_or_whole_messages() {
-    let (frame, header, notes) = (frame(), header().encode(), messages());
+    let (frame, header, notes) = (frame(), sample_header().encode(), sample_messages());
     let mut counts = Vec::new();
     for cut in (0..frame.len()).filter_map(|end| Frame::decode(&frame[..end]).ok()) {
         assert!(cut.notes.iter().zip(&notes).all(|(read, written)| read.1 == *written));
         counts.push(cut.notes.len());
     }
     assert!(counts.into_iter().eq(0..notes.len()));
-    assert!((0..header.len()).all(|end| Header::decode(&header[..end]).is_err()));
-    for change in &payloads()[..changes().len()] {
+    assert!((0..header.len()).all(|end| SnapshotHeader::decode(&header[..end]).is_err()));
+    for change in &sample_payloads()[..sample_changes().len()] {
         assert!((0..change.len()).all(|end| Payload::decode(&change[..end]).is_err()));
     }
-    let commands = payloads().pop().unwrap();
+    let commands = sample_payloads().pop().unwrap();
     assert!(Payload::decode(&commands[..commands.len() - 1]).is_err());
 }
 
 #[test]
 fn corrupt_bytes_cause_no_panic() {
-    let chunk = pack(&[b"xy".to_vec(), Vec::new()]).remove(0);
+    let chunk = pack_records(&[b"xy".to_vec(), Vec::new()]).remove(0);
     let mut refused = 0;
-    for sound in payloads().into_iter().chain([frame(), header().encode(), chunk]) {
+    for sound in sample_payloads().into_iter().chain([frame(), sample_header().encode(), chunk]) {
         for (at, byte) in
             (0..sound.len()).flat_map(|at| [0, 1, 9, 0x80, 0xFF].map(|byte| (at, byte)))
         {
@@ -260,10 +260,10 @@ fn corrupt_bytes_cause_no_panic() {
             _ = (ProposalId::from_payload(&bytes), Payload::decode_change(&bytes));
             let reads = [
                 Frame::decode(&bytes).is_ok(),
-                Header::decode(&bytes).is_ok(),
+                SnapshotHeader::decode(&bytes).is_ok(),
                 Payload::decode(&bytes).is_ok(),
             ];
-            refused += u32::from(unpack(&[bytes]).is_err() && reads == [false; 3]);
+            refused += u32::from(unpack_records(&[bytes]).is_err() && reads == [false; 3]);
         }
     }
     assert!(refused > 1000, "{refused}");
@@ -271,12 +271,12 @@ fn corrupt_bytes_cause_no_panic() {
 
 #[test]
 fn unknown_versions_fail_and_unknown_message_kinds_are_skipped() {
-    let (mut frame, mut header) = (frame(), header().encode());
+    let (mut frame, mut header) = (frame(), sample_header().encode());
     frame.push(200);
     frame.put_u32(GROUP.0);
     frame.put_bytes(b"later");
-    assert_eq!(Frame::decode(&frame).unwrap().notes.len(), messages().len());
+    assert_eq!(Frame::decode(&frame).unwrap().notes.len(), sample_messages().len());
     (frame[0], header[0]) = (2, 3);
-    assert_eq!(Frame::decode(&frame), Err(Malformed::Version(2)));
-    assert!(Header::decode(&header).unwrap_err().to_string().contains("version 3"));
+    assert_eq!(Frame::decode(&frame), Err(Malformed::UnknownVersion(2)));
+    assert!(SnapshotHeader::decode(&header).unwrap_err().to_string().contains("version 3"));
 }

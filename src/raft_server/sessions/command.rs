@@ -1,4 +1,4 @@
-//! What a session's client sends, and what it gets back. Format: `schema/raft-server.md`.
+//! The commands and replies of client sessions. Format: `schema/raft-server.md`.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -9,10 +9,10 @@ use sunstar_base::Micros;
 use crate::protocol::codec::{Malformed, PutFields, Reader};
 
 /// The prefix that distinguishes session commands and records from the wrapped machine's. It is invalid UTF-8.
-pub(super) const PREFIX: &[u8] = b"\xFFsession";
+pub(super) const SESSION_PREFIX: &[u8] = b"\xFFsession";
 
 /// The size limit of a session's request window, counted from its oldest unanswered request.
-pub(super) const PENDING_MAX: u64 = 4096;
+pub(super) const PENDING_REQUESTS_MAX: u64 = 4096;
 
 const KIND_OPEN: u8 = 1;
 const KIND_RUN: u8 = 2;
@@ -73,7 +73,7 @@ pub enum SessionError {
     Forgotten,
     /// The request is too far ahead of the oldest pending one.
     #[error(
-        "a request must be fewer than {PENDING_MAX} after the oldest pending one: await that first"
+        "a request must be fewer than {PENDING_REQUESTS_MAX} after the oldest pending one: await that first"
     )]
     TooFarAhead,
     /// The command has the session prefix but is malformed, or the stored output cannot be decoded.
@@ -83,7 +83,7 @@ pub enum SessionError {
     Unreadable,
 }
 
-/// The output of a machine in [`Sessions`](super::Sessions). A plain `submit` gets `Output`.
+/// The output of a state machine wrapped in [`Sessions`](super::Sessions). A plain `submit` gets the `Output` variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SessionReply<O> {
@@ -106,7 +106,7 @@ pub(super) enum Command<'a> {
 
 impl<'a> Command<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out = PREFIX.to_vec();
+        let mut out = SESSION_PREFIX.to_vec();
         match self {
             Self::Open(timeout) => {
                 out.push(KIND_OPEN);

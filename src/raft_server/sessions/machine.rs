@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Deref;
 
-use super::command::{PREFIX, SessionReply};
+use super::command::{SESSION_PREFIX, SessionReply};
 use super::output::SessionOutput;
 use super::table::SessionTable;
 use crate::api::disk_machine::{DiskStateMachine, SnapshotId};
@@ -21,8 +21,8 @@ pub struct Sessions<M> {
     table: SessionTable,
 }
 
-/// A machine on disk that also stores the rows of its sessions. A crash must keep or undo them together with the commands,
-/// and its snapshots must hold them.
+/// An on-disk state machine that also stores the session table as key-value rows. A crash must keep or undo the rows
+/// together with the commands, and the machine's snapshots must include them.
 pub trait SessionStore: DiskStateMachine {
     /// Sets a row, or removes it, as part of the next [`commit`](DiskStateMachine::commit).
     ///
@@ -95,16 +95,16 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
             Some(encode_row(&key, &value?))
         });
         let escape = |record: Vec<u8>| {
-            if record.starts_with(PREFIX) { encode_row(&[], &record) } else { record }
+            if record.starts_with(SESSION_PREFIX) { encode_row(&[], &record) } else { record }
         };
         rows.chain(self.machine.snapshot().map(escape))
     }
 
     fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
-        let Some(mut row) = record.strip_prefix(PREFIX).map(Reader) else {
+        let Some(mut row) = record.strip_prefix(SESSION_PREFIX).map(Reader) else {
             return self.machine.restore(record);
         };
-        match row.bytes()? {
+        match row.read_bytes()? {
             [] => self.machine.restore(row.0),
             key => Ok(self.table.restore(key, row.0)?),
         }
@@ -121,7 +121,7 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
 
 /// Encodes a session row as a snapshot record. An empty key escapes a wrapped machine's record that starts with `PREFIX`.
 fn encode_row(key: &[u8], value: &[u8]) -> Vec<u8> {
-    let mut record = PREFIX.to_vec();
+    let mut record = SESSION_PREFIX.to_vec();
     record.put_bytes(key);
     record.extend_from_slice(value);
     record

@@ -5,11 +5,11 @@ pub trait SessionOutput: Sized {
     /// Returns the output as bytes.
     fn encode(&self) -> Vec<u8>;
 
-    /// Reads what [`encode`](Self::encode) has returned.
+    /// Decodes an output from the bytes that [`encode`](Self::encode) returned.
     fn decode(bytes: &[u8]) -> Option<Self>;
 }
 
-/// Implements the trait for integers, each stored as one whose size is the same on all machines.
+/// Implements `SessionOutput` for integer types, each encoded with a platform-independent width.
 macro_rules! integers {
     ($($integer:ty as $stored:ty),*) => {$(
         impl SessionOutput for $integer {
@@ -94,17 +94,17 @@ impl<T: SessionOutput, E: SessionOutput> SessionOutput for Result<T, E> {
 mod tests {
     use super::*;
 
-    fn check<T: SessionOutput + PartialEq + std::fmt::Debug>(output: T, bytes: &[u8]) {
+    fn assert_round_trip<T: SessionOutput + PartialEq + std::fmt::Debug>(output: T, bytes: &[u8]) {
         assert_eq!((&output.encode()[..], T::decode(bytes)), (bytes, Some(output)));
     }
 
     #[test]
     fn output_encodings_are_stable() {
-        check(true, &[1]);
-        check(-2_i32, &[254, 255, 255, 255]);
-        check(Some(3_usize), &[1, 3, 0, 0, 0, 0, 0, 0, 0]);
-        check(Ok::<Option<Vec<u8>>, ()>(None), &[1, 0]);
-        check(Err::<(), _>("no".to_owned()), b"\0no");
+        assert_round_trip(true, &[1]);
+        assert_round_trip(-2_i32, &[254, 255, 255, 255]);
+        assert_round_trip(Some(3_usize), &[1, 3, 0, 0, 0, 0, 0, 0, 0]);
+        assert_round_trip(Ok::<Option<Vec<u8>>, ()>(None), &[1, 0]);
+        assert_round_trip(Err::<(), _>("no".to_owned()), b"\0no");
         assert_eq!((u64::decode(&[1]), bool::decode(&[2])), (None, None));
     }
 }

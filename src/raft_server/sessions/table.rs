@@ -8,7 +8,7 @@ use std::rc::Rc;
 use sunstar_base::Micros;
 
 use super::command::{
-    Command, PENDING_MAX, PREFIX, RequestId, Session, SessionError, SessionReply,
+    Command, PENDING_REQUESTS_MAX, RequestId, SESSION_PREFIX, Session, SessionError, SessionReply,
 };
 use super::output::SessionOutput;
 use crate::api::machine::Position;
@@ -53,7 +53,7 @@ impl SessionTable {
         while let Some(&(_, session)) = self.by_expiry.first().filter(|(at, _)| *at < time.0) {
             self.close(session);
         }
-        let Some(body) = command.strip_prefix(PREFIX) else {
+        let Some(body) = command.strip_prefix(SESSION_PREFIX) else {
             return run(command).map(SessionReply::Output);
         };
         let reply = match Command::decode(body) {
@@ -93,7 +93,7 @@ impl SessionTable {
         Ok(reply)
     }
 
-    /// Renews a request's session. Returns its output if it has run.
+    /// Renews a request's session. Returns the cached output if the request was already executed.
     fn look_up<O: SessionOutput>(
         &mut self,
         request: RequestId,
@@ -104,7 +104,9 @@ impl SessionTable {
         let oldest_pending = oldest_pending.max(state.oldest_pending);
         self.set_state(session, Some(SessionState { used_at, oldest_pending, ..state }));
         self.forget_outputs(session, |it| it < oldest_pending);
-        if sequence.checked_sub(oldest_pending).ok_or(SessionError::Forgotten)? >= PENDING_MAX {
+        if sequence.checked_sub(oldest_pending).ok_or(SessionError::Forgotten)?
+            >= PENDING_REQUESTS_MAX
+        {
             return Err(SessionError::TooFarAhead);
         }
         self.outputs

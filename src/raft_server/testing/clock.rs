@@ -10,7 +10,7 @@ use super::simulation::Simulation;
 use crate::parts::Clock;
 
 /// The date at which every simulation begins: 2030-01-01.
-const EPOCH: WallTime = WallTime(1_893_456_000_000_000);
+const START_DATE: WallTime = WallTime(1_893_456_000_000_000);
 /// The rate of a perfect clock, in thousandths.
 const NOMINAL_RATE: u64 = 1000;
 const DRIFT_MAX: u64 = 5;
@@ -28,7 +28,7 @@ struct ClockState {
     origin: u64,
     rate: u64,
     /// The wall clock's offset from true time, in microseconds.
-    skew: Cell<i64>,
+    wall_offset: Cell<i64>,
     expired_sleeps: Cell<u32>,
 }
 
@@ -38,7 +38,7 @@ impl VirtualClock {
         Self(Rc::new(ClockState {
             origin: simulation.random(1 << 40),
             rate: NOMINAL_RATE - DRIFT_MAX + simulation.random(2 * DRIFT_MAX + 1),
-            skew: Cell::new(-simulation.random(20_000).cast_signed()),
+            wall_offset: Cell::new(-simulation.random(20_000).cast_signed()),
             expired_sleeps: Cell::new(0),
             simulation: simulation.clone(),
         }))
@@ -46,7 +46,7 @@ impl VirtualClock {
 
     /// Sets the wall clock's offset from true time, in milliseconds. The monotonic time does not jump.
     pub fn set_skew_millis(&self, millis: i64) {
-        self.0.skew.set(millis.saturating_mul(1000));
+        self.0.wall_offset.set(millis.saturating_mul(1000));
     }
 }
 
@@ -56,7 +56,10 @@ impl Clock for VirtualClock {
     }
 
     fn wall(&self) -> WallTime {
-        WallTime((EPOCH.0 + self.0.simulation.now().0).saturating_add_signed(self.0.skew.get()))
+        WallTime(
+            (START_DATE.0 + self.0.simulation.now().0)
+                .saturating_add_signed(self.0.wall_offset.get()),
+        )
     }
 
     fn sleep_until(&self, deadline: Time) -> impl Future<Output = ()> {

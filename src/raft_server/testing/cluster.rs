@@ -1,4 +1,4 @@
-//! One group on simulated hosts, and what a test can do to them.
+//! One Raft group on simulated hosts, with the controls that tests use on them.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -117,7 +117,7 @@ impl<M: StateMachine> Cluster<M> {
         let make_empty = Rc::new(make_empty);
         let open = move |_| {
             let make_empty = make_empty.clone();
-            Ok(SharedMachine::in_memory(move || make_empty()))
+            Ok(SharedMachine::from_memory_machine(move || make_empty()))
         };
         Self::bootstrap(Simulation::new(config.seed), config, Box::new(open))
     }
@@ -146,7 +146,7 @@ impl<D: DiskStateMachine> Cluster<OnDisk<D>> {
         Self::bootstrap(
             simulation,
             config,
-            Box::new(move |disk| SharedMachine::on_disk(open(&clone, disk))),
+            Box::new(move |disk| SharedMachine::from_disk_machine(open(&clone, disk))),
         )
     }
 }

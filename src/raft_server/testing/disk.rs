@@ -59,7 +59,7 @@ pub struct MemoryWriter {
 pub struct MemoryReader {
     disk: Disk,
     snapshot: Rc<Snapshot>,
-    next: usize,
+    next_chunk: usize,
 }
 
 impl Disk {
@@ -132,12 +132,12 @@ impl Disk {
         self.0.reserve_bytes.set(is_full.then_some(RESERVE_BYTES));
     }
 
-    /// Makes writes to the logs fail, or work again. A failed one stops the host.
+    /// Sets whether log writes fail. A failed log write stops the host.
     pub fn fail_logs(&self, fails: bool) {
         self.0.fail_log_writes.set(fails);
     }
 
-    /// Makes writes of snapshots fail, or work again. The servers go on without new ones.
+    /// Sets whether snapshot writes fail. The servers keep running without new snapshots.
     pub fn fail_snapshots(&self, fails: bool) {
         self.0.fails_snapshots.set(fails);
     }
@@ -175,7 +175,7 @@ impl Disk {
             && own.filter_map(|(_, log)| log.as_ref()).all(|log| log.doubt.is_none())
     }
 
-    async fn delay(&self) {
+    async fn simulate_latency(&self) {
         let delay =
             self.0.simulation.sleep(self.0.simulation.random_duration(&self.0.latency.borrow()));
         delay.await;
@@ -189,7 +189,7 @@ impl Disk {
     }
 
     async fn write_snapshot(&self) -> Result<(), StorageError> {
-        self.delay().await;
+        self.simulate_latency().await;
         if self.0.fails_snapshots.get() || self.0.reserve_bytes.get().is_some() {
             Err(disk_full_error("write a snapshot"))
         } else {
@@ -228,13 +228,13 @@ impl Storage for MemoryStorage {
     type Reader = MemoryReader;
 
     async fn read_log(&self, log: GroupId) -> Result<Option<StoredLog>, StorageError> {
-        self.0.delay().await;
+        self.0.simulate_latency().await;
         Ok(self.0.0.logs.borrow().get(&log).cloned().flatten())
     }
 
     async fn write(&self, records: Vec<(GroupId, Record)>) -> Result<(), StorageError> {
         let mut write = PendingWrite { disk: &self.0.0, records, is_complete: false };
-        self.0.delay().await;
+        self.0.simulate_latency().await;
         let size = |(_, record): &(_, Record)| {
             if let Record::Entry(entry) = record { entry.cost() } else { 0 }
         };
@@ -255,13 +255,13 @@ impl Storage for MemoryStorage {
     }
 
     async fn open_snapshot(&self, group: GroupId) -> Result<Option<MemoryReader>, StorageError> {
-        self.0.delay().await;
+        self.0.simulate_latency().await;
         let snapshot = self.0.0.snapshots.borrow().get(&group).cloned();
-        Ok(snapshot.map(|snapshot| MemoryReader { disk: self.0.clone(), snapshot, next: 0 }))
+        Ok(snapshot.map(|snapshot| MemoryReader { disk: self.0.clone(), snapshot, next_chunk: 0 }))
     }
 
     async fn remove_snapshot(&self, group: GroupId) -> Result<(), StorageError> {
-        self.0.delay().await;
+        self.0.simulate_latency().await;
         self.0.0.snapshots.borrow_mut().remove(&group);
         Ok(())
     }
@@ -283,7 +283,7 @@ impl Spill for MemorySpill {
         from: Index,
     ) -> Pin<Box<dyn Future<Output = Result<Vec<Entry>, StorageError>> + '_>> {
         Box::pin(async move {
-            self.disk.delay().await;
+            self.disk.simulate_latency().await;
             let rest = &self.entries[self.entries.partition_point(|entry| entry.index < from)..];
             Ok(rest
                 .iter()
@@ -318,13 +318,13 @@ impl SnapshotWriter for MemoryWriter {
 
 impl SnapshotReader for MemoryReader {
     async fn read(&mut self) -> Result<Option<Vec<u8>>, StorageError> {
-        self.disk.delay().await;
+        self.disk.simulate_latency().await;
         let Snapshot { chunks, is_damaged } = &*self.snapshot;
-        if is_damaged.get() && self.next + 1 >= chunks.len() {
+        if is_damaged.get() && self.next_chunk + 1 >= chunks.len() {
             return Err(StorageError::damaged("a snapshot in memory", "the test has damaged it"));
         }
-        self.next += 1;
-        Ok(chunks.get(self.next - 1).cloned())
+        self.next_chunk += 1;
+        Ok(chunks.get(self.next_chunk - 1).cloned())
     }
 }
 
@@ -336,6 +336,6 @@ impl fmt::Debug for Disk {
 
 impl fmt::Debug for MemoryReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("MemoryReader").field(&self.next).finish()
+        f.debug_tuple("MemoryReader").field(&self.next_chunk).finish()
     }
 }

@@ -13,7 +13,7 @@ use crate::parts::StorageError;
 
 /// The number of extra hosts, beyond the founders, that membership changes use.
 const SPARE_HOSTS: u64 = 3;
-/// The fewest voters that survive a lost disk.
+/// The minimum number of voters with which a group survives the loss of a disk.
 const VOTERS_MIN: u64 = 3;
 
 /// Which faults [`Cluster::start_faults`] causes. The default is none.
@@ -43,7 +43,7 @@ pub struct Faults {
     pub member_changes: bool,
 }
 
-type Injector<M> = fn(&Cluster<M>, NodeId);
+type FaultInjector<M> = fn(&Cluster<M>, NodeId);
 
 impl Faults {
     /// Enables every kind of fault.
@@ -62,8 +62,8 @@ impl Faults {
         }
     }
 
-    fn injectors<M: Replicated>(&self) -> Vec<Injector<M>> {
-        let table: [(bool, Injector<M>); 10] = [
+    fn injectors<M: Replicated>(&self) -> Vec<FaultInjector<M>> {
+        let table: [(bool, FaultInjector<M>); 10] = [
             (self.crashes, Cluster::inject_crash),
             (self.stops, Cluster::inject_stop),
             (self.pauses, Cluster::inject_pause),
@@ -248,7 +248,7 @@ impl<M: Replicated> Cluster<M> {
         }
     }
 
-    /// Ends a fault after a while, often before any timeout notices.
+    /// Schedules the end of a fault after a random delay, which is often shorter than any timeout.
     fn schedule_heal(&self, end: impl FnOnce(&Self) + 'static) {
         let is_brief = self.simulation.chance(40);
         let delay = if is_brief { self.random_duration(1) / 4 } else { self.random_duration(4) };

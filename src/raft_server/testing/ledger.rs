@@ -1,4 +1,4 @@
-//! The commands of a simulated group, as its members apply them.
+//! Records the commands that the members of a simulated group apply.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -18,7 +18,7 @@ use crate::parts::{Arrival, FRAME_BYTES_MAX, Transport};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Conditions {
-    /// How long a frame takes.
+    /// The network latency of a frame.
     pub latency: RangeInclusive<Duration>,
     /// How fast each host sends, to all others together. Its frames wait in one queue. `None` is without a limit.
     pub bytes_per_second: Option<u64>,
@@ -28,7 +28,7 @@ pub struct Conditions {
     pub duplicate_percent: u8,
     /// The share of frames that is late, so that others overtake it.
     pub late_percent: u8,
-    /// How much longer a late frame takes.
+    /// The extra latency of a delayed frame.
     pub lateness: RangeInclusive<Duration>,
 }
 
@@ -53,7 +53,7 @@ pub struct Network {
 }
 
 /// Sees each frame that is sent, with its destination, and says whether it may pass.
-type Filter = Box<dyn FnMut(&Address, &[u8]) -> bool>;
+type FrameFilter = Box<dyn FnMut(&Address, &[u8]) -> bool>;
 
 #[derive(Default)]
 struct NetworkState {
@@ -61,7 +61,7 @@ struct NetworkState {
     endpoints: BTreeMap<Address, Endpoint>,
     /// The blocked links, as pairs of source and destination.
     blocked_links: BTreeSet<(Address, Address)>,
-    filter: Option<Filter>,
+    filter: Option<FrameFilter>,
 }
 
 /// The state of one address. It outlives its transport, so that a late frame can reach a restarted host.
@@ -170,7 +170,7 @@ impl Endpoint {
     fn set_alarm(&mut self, simulation: &Simulation) {
         self.alarm = self.inbox.first_key_value().map(|(key, _)| simulation.sleep_until(key.0));
         if let (Some(alarm), Some(waker)) = (&self.alarm, &self.waker) {
-            alarm.arm(waker);
+            alarm.register_waker(waker);
         }
     }
 }

@@ -15,14 +15,14 @@ use sunstar_base::{Micros, Time};
 
 /// The task ID of the future that `block_on` runs.
 const MAIN_TASK: u64 = 0;
-/// The number of consecutive rounds with a ready task, after which the tasks are considered livelocked.
+/// The number of consecutive polling rounds with a ready task, after which the tasks are considered livelocked.
 const BUSY_ROUNDS_MAX: u32 = 1_000_000;
 
 /// Runs futures on this thread, in an order that the seed chooses. When all of them wait, time jumps to the next timer.
 ///
 /// Clones mean the same simulation. Dropping the original drops all tasks, though they may hold clones.
 pub struct Simulation {
-    shared: Rc<ExecutorState>,
+    executor: Rc<ExecutorState>,
     owns_tasks: bool,
 }
 
@@ -35,8 +35,8 @@ struct ExecutorState {
     last_id: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, TaskEntry>>,
     timers: RefCell<BTreeMap<(Time, u64), Waker>>,
-    /// The tasks that were woken. A waker must be `SendSnapshot`, so this is a channel, though no other thread uses it.
-    woken: RefCell<mpsc::UnboundedReceiver<u64>>,
+    /// The tasks that were woken. A waker must be `Send`, so this is a channel, though no other thread uses it.
+    woken_tasks: RefCell<mpsc::UnboundedReceiver<u64>>,
     wake_sender: mpsc::UnboundedSender<u64>,
 }
 
@@ -75,15 +75,15 @@ impl Simulation {
             last_id: Cell::new(MAIN_TASK),
             tasks: RefCell::default(),
             timers: RefCell::default(),
-            woken: RefCell::new(woken),
+            woken_tasks: RefCell::new(woken),
             wake_sender,
         };
-        Self { shared: Rc::new(shared), owns_tasks: true }
+        Self { executor: Rc::new(shared), owns_tasks: true }
     }
 
     /// Returns the simulation's seed.
     pub fn seed(&self) -> u64 {
-        self.shared.seed
+        self.executor.seed
     }
 
     /// Returns the virtual time since the simulation was created.
@@ -96,12 +96,12 @@ impl Simulation {
     /// # Panics
     /// If `end` is 0.
     pub fn random(&self, end: u64) -> u64 {
-        self.shared.random.borrow_mut().u64(..end)
+        self.executor.random.borrow_mut().u64(..end)
     }
 
     /// Sets the virtual time after which [`block_on`](Self::block_on) considers its future hung. Defaults to an hour.
     pub fn set_time_limit(&self, limit: Duration) {
-        self.shared.time_limit.set(limit);
+        self.executor.time_limit.set(limit);
     }
 
     /// Completes after this much virtual time.
@@ -116,7 +116,7 @@ impl Simulation {
         let waker = self.waker(id);
         waker.wake_by_ref();
         let slot = TaskEntry { future: Some(future), waker, is_paused: false };
-        self.shared.tasks.borrow_mut().insert(id, slot);
+        self.executor.tasks.borrow_mut().insert(id, slot);
         Task { simulation: self.clone(), id, output }
     }
 
@@ -126,16 +126,16 @@ impl Simulation {
     /// With the seed, if the future hangs: it passes the time limit, or nothing is left that could wake it.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let (mut future, waker) = (pin!(future), self.waker(MAIN_TASK));
-        let (began, limit) = (self.elapsed(), self.shared.time_limit.get());
+        let (began, limit) = (self.elapsed(), self.executor.time_limit.get());
         let (mut ready, mut busy_rounds) = (Vec::new(), 0);
         let mut witness = SeedReporter(Some(self));
         waker.wake_by_ref();
         loop {
             self.take_woken(&mut ready);
             if ready.is_empty() {
-                let next = self.shared.timers.borrow().first_key_value().map(|(key, _)| key.0);
+                let next = self.executor.timers.borrow().first_key_value().map(|(key, _)| key.0);
                 let Some(next) = next else { self.fail("the test hangs: nothing can wake it") };
-                self.shared.now.set(next.max(self.now()));
+                self.executor.now.set(next.max(self.now()));
                 busy_rounds = 0;
             }
             let mut output = Poll::Pending;
@@ -147,7 +147,7 @@ impl Simulation {
                 }
             }
             // Advance time after each round, so that effects are later than their causes and timestamps order a history.
-            self.shared.now.set(self.now() + Micros(u64::from(!ready.is_empty())));
+            self.executor.now.set(self.now() + Micros(u64::from(!ready.is_empty())));
             if let Poll::Ready(output) = output {
                 witness.0 = None;
                 return output;
@@ -167,11 +167,11 @@ impl Simulation {
     }
 
     pub(crate) fn now(&self) -> Time {
-        self.shared.now.get()
+        self.executor.now.get()
     }
 
     pub(super) fn sleep_until(&self, deadline: Time) -> Sleep {
-        Sleep { simulation: self.clone(), key: (deadline, self.next_id()) }
+        Sleep { simulation: self.clone(), timer_key: (deadline, self.next_id()) }
     }
 
     pub(super) fn chance(&self, percent: u8) -> bool {
@@ -180,49 +180,49 @@ impl Simulation {
 
     pub(super) fn random_duration(&self, range: &RangeInclusive<Duration>) -> Duration {
         let (low, high) = (Micros::from(*range.start()).0, Micros::from(*range.end()).0);
-        Duration::from_micros(self.shared.random.borrow_mut().u64(low..=high.max(low)))
+        Duration::from_micros(self.executor.random.borrow_mut().u64(low..=high.max(low)))
     }
 
     pub(super) fn shuffle<T>(&self, items: &mut [T]) {
-        self.shared.random.borrow_mut().shuffle(items);
+        self.executor.random.borrow_mut().shuffle(items);
     }
 
     pub(super) fn choose<T>(&self, items: Vec<T>) -> Option<T> {
-        self.shared.random.borrow_mut().choice(items)
+        self.executor.random.borrow_mut().choice(items)
     }
 
     pub(super) fn next_id(&self) -> u64 {
-        self.shared.last_id.update(|number| number + 1);
-        self.shared.last_id.get()
+        self.executor.last_id.update(|number| number + 1);
+        self.executor.last_id.get()
     }
 
     fn waker(&self, task: u64) -> Waker {
-        Arc::new(TaskWaker { task, wake_sender: self.shared.wake_sender.clone() }).into()
+        Arc::new(TaskWaker { task, wake_sender: self.executor.wake_sender.clone() }).into()
     }
 
     /// Replaces `ready` by the tasks to poll now, each once, in random order.
     fn take_woken(&self, ready: &mut Vec<u64>) {
         let due = || {
-            let mut timers = self.shared.timers.borrow_mut();
+            let mut timers = self.executor.timers.borrow_mut();
             Some(timers.first_entry().filter(|timer| timer.key().0 <= self.now())?.remove())
         };
         std::iter::from_fn(due).for_each(Waker::wake);
         ready.clear();
-        ready.extend(std::iter::from_fn(|| self.shared.woken.borrow_mut().try_recv().ok()));
+        ready.extend(std::iter::from_fn(|| self.executor.woken_tasks.borrow_mut().try_recv().ok()));
         ready.sort_unstable();
         ready.dedup();
         self.shuffle(ready);
     }
 
     fn poll_task(&self, task: u64) {
-        let mut tasks = self.shared.tasks.borrow_mut();
+        let mut tasks = self.executor.tasks.borrow_mut();
         let Some(slot) = tasks.get_mut(&task).filter(|slot| !slot.is_paused) else { return };
         let mut future = slot.future.take().expect("`block_on` is not called from within a task");
         let waker = slot.waker.clone();
         drop(tasks);
         if future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
-            self.shared.tasks.borrow_mut().remove(&task);
-        } else if let Some(slot) = self.shared.tasks.borrow_mut().get_mut(&task) {
+            self.executor.tasks.borrow_mut().remove(&task);
+        } else if let Some(slot) = self.executor.tasks.borrow_mut().get_mut(&task) {
             slot.future = Some(future);
         }
     }
@@ -230,14 +230,14 @@ impl Simulation {
 
 impl Clone for Simulation {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), owns_tasks: false }
+        Self { executor: self.executor.clone(), owns_tasks: false }
     }
 }
 
 impl Drop for Simulation {
     fn drop(&mut self) {
         if self.owns_tasks {
-            self.shared.tasks.take();
+            self.executor.tasks.take();
         }
     }
 }
@@ -271,13 +271,13 @@ pub struct Task<T> {
 impl<T> Task<T> {
     /// Drops the task's future at once. For a host's future, that is a crash.
     pub fn cancel(self) {
-        let slot = self.simulation.shared.tasks.borrow_mut().remove(&self.id);
+        let slot = self.simulation.executor.tasks.borrow_mut().remove(&self.id);
         drop(slot);
     }
 
     /// Pauses or resumes polling the task. Time keeps passing while it is paused.
     pub fn set_paused(&self, is_paused: bool) {
-        if let Some(slot) = self.simulation.shared.tasks.borrow_mut().get_mut(&self.id) {
+        if let Some(slot) = self.simulation.executor.tasks.borrow_mut().get_mut(&self.id) {
             slot.is_paused = is_paused;
             slot.waker.wake_by_ref();
         }
@@ -298,13 +298,13 @@ impl<T> Future for Task<T> {
 #[derive(Debug)]
 pub struct Sleep {
     simulation: Simulation,
-    key: (Time, u64),
+    timer_key: (Time, u64),
 }
 
 impl Sleep {
     /// Wakes `waker` at the deadline, or in the next round if the deadline has passed.
-    pub(super) fn arm(&self, waker: &Waker) {
-        self.simulation.shared.timers.borrow_mut().insert(self.key, waker.clone());
+    pub(super) fn register_waker(&self, waker: &Waker) {
+        self.simulation.executor.timers.borrow_mut().insert(self.timer_key, waker.clone());
     }
 }
 
@@ -312,10 +312,10 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if self.simulation.now() >= self.key.0 {
+        if self.simulation.now() >= self.timer_key.0 {
             return Poll::Ready(());
         }
-        self.arm(context.waker());
+        self.register_waker(context.waker());
         Poll::Pending
     }
 }
@@ -323,6 +323,6 @@ impl Future for Sleep {
 /// Cancels the timer, because a stale one could mask a wake-up that the host failed to request.
 impl Drop for Sleep {
     fn drop(&mut self) {
-        self.simulation.shared.timers.borrow_mut().remove(&self.key);
+        self.simulation.executor.timers.borrow_mut().remove(&self.timer_key);
     }
 }

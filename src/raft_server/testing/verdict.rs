@@ -17,8 +17,7 @@ use crate::driver::server::Server;
 const SNAPSHOT_CHECKS_MAX: usize = 64;
 /// The number of election timeouts within which a group without faults must converge.
 const SETTLE_TIMEOUT_FACTOR: u32 = 120;
-/// The most characters of a state that a message shows.
-const SHOWN_CHARS_MAX: usize = 2000;
+const SHOWN_STATE_CHARS_MAX: usize = 2000;
 
 impl<M: StateMachine> Cluster<M> {
     /// Ends the faults, waits until all members have caught up, and checks the state machine. Returns the final state.
@@ -34,7 +33,9 @@ impl<M: StateMachine> Cluster<M> {
     where
         M: PartialEq + Debug,
     {
-        self.check_with(&|one, other| (one != other).then(|| [truncate(one), truncate(other)]))
+        self.check_with_diff(&|one, other| {
+            (one != other).then(|| [truncated_debug(one), truncated_debug(other)])
+        })
     }
 
     /// As [`check`](Self::check), for a machine without `==`, or with parts that may differ between members. It compares
@@ -43,14 +44,14 @@ impl<M: StateMachine> Cluster<M> {
     /// # Panics
     /// As [`check`](Self::check).
     pub fn check_by<V: PartialEq + Debug>(&self, view: impl Fn(&M) -> V) -> M {
-        self.check_with(&|one, other| {
+        self.check_with_diff(&|one, other| {
             let (one, other) = (view(one), view(other));
-            (one != other).then(|| [truncate(&one), truncate(&other)])
+            (one != other).then(|| [truncated_debug(&one), truncated_debug(&other)])
         })
     }
 
     /// Runs the final check. `differ` returns the formatted states if they differ.
-    fn check_with(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
+    fn check_with_diff(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
         let compare = |one: &M, other: &M, what: &dyn Display| {
             if let Some([one, other]) = differ(one, other) {
                 self.simulation
@@ -74,7 +75,7 @@ impl<M: StateMachine> Cluster<M> {
         })
     }
 
-    /// Replays the recorded commands on two machines, one a chunk behind, testing snapshots. Returns the final state.
+    /// Replays the recorded commands on a leading and a lagging state machine to test snapshots. Returns the final state.
     fn replay(&self, compare: &dyn Fn(&M, &M, &dyn Display)) -> M {
         let (make_empty, ledger) = (|| self.make_empty(), self.shared.ledger.borrow());
         let change_after = |machine: &mut M, commands| {
@@ -188,9 +189,9 @@ impl<M: Replicated> Cluster<M> {
     }
 }
 
-fn truncate(state: &impl Debug) -> String {
+fn truncated_debug(state: &impl Debug) -> String {
     let mut text = format!("{state:?}");
-    if let Some((end, _)) = text.char_indices().nth(SHOWN_CHARS_MAX) {
+    if let Some((end, _)) = text.char_indices().nth(SHOWN_STATE_CHARS_MAX) {
         text.replace_range(end.., " …");
     }
     text

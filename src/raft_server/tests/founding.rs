@@ -13,7 +13,7 @@ use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::{Cluster, ClusterConfig, Disk};
 use crate::{ConfigError, GroupConfig, HostConfig, Phase, Reason};
 
-fn founders(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
+fn bootstrap(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
     let members = cluster.members(nodes.iter().copied());
     GroupConfig::with_lanes(GROUP, members, lane_count(cluster.simulation().seed()))
 }
@@ -120,7 +120,7 @@ fn a_sole_founder_rejoins_its_idle_group_after_a_deletion() {
         cluster.server(N1).await.stop().await.unwrap();
         cluster.sleep(30 * SECOND).await;
         host.delete(GROUP).await.unwrap();
-        let server = host.start(founders(cluster, &[N1]), Store::default).await.unwrap();
+        let server = host.start(bootstrap(cluster, &[N1]), Store::default).await.unwrap();
         server.ready().await.unwrap();
         assert_eq!(server.submit("f").await.unwrap(), 600);
     });
@@ -150,7 +150,7 @@ fn a_sole_founder_stops_after_recreating_its_group_in_isolation() {
 #[test]
 fn founders_with_different_configs_report_an_error() {
     for cluster in clusters(2, |_| {}) {
-        cluster.restart_with(N2, founders(&cluster, &[N1, N2, N3]));
+        cluster.restart_with(N2, bootstrap(&cluster, &[N1, N2, N3]));
         cluster.block_on(async {
             let reason = rejection(future::or(cluster.stopped(N1), cluster.stopped(N2)).await);
             assert!(
@@ -194,14 +194,14 @@ fn a_start_that_contradicts_the_host_or_its_storage_is_refused() {
             other => panic!("{other}"),
         };
         server.submit("kx").await.unwrap();
-        assert_eq!(start(founders(cluster, &[N1])).await, ConfigError::Running(GROUP));
+        assert_eq!(start(bootstrap(cluster, &[N1])).await, ConfigError::Running(GROUP));
         server.stop().await.unwrap();
         let lanes = |lanes| GroupConfig::with_lanes(GROUP, cluster.members([N1]), lanes);
         assert!(matches!(start(lanes(2)).await, ConfigError::LanesDiffer { asked: 2, .. }));
         assert!(matches!(start(lanes(0)).await, ConfigError::Lanes { .. }));
         assert!(matches!(start(lanes(65)).await, ConfigError::Lanes { .. }));
         host.delete(GROUP).await.unwrap();
-        assert!(matches!(start(founders(cluster, &[N2])).await, ConfigError::NotAFounder { .. }));
+        assert!(matches!(start(bootstrap(cluster, &[N2])).await, ConfigError::NotAFounder { .. }));
         let widest = host.start(lanes(64), Store::default).await.unwrap();
         assert_eq!(widest.submit("kx").await.unwrap(), 1);
     });

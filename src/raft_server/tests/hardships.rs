@@ -34,7 +34,7 @@ fn stable_cluster<M: StateMachine + Default>(voters: u64, lanes: u16) -> Cluster
     cluster
 }
 
-/// Runs `work` at 4 Mbit/s. Returns the megabytes that the first host sends, which must keep its leadership and its peers.
+/// Runs `work` at 4 Mbit/s, checking that host 1 keeps its leadership and followers. Returns the megabytes it sent.
 async fn run_on_slow_links<M: Replicated>(
     cluster: &Cluster<M>,
     work: impl Future<Output = ()>,

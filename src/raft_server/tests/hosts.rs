@@ -16,7 +16,10 @@ use crate::testing::{Cluster, ClusterConfig};
 use crate::{ConfigError, Error, GroupConfig, Reason, Server};
 
 /// Starts a further group on all hosts.
-fn start(cluster: &Cluster<Store>, group: u32) -> impl Future<Output = Vec<Server<Store>>> + use<> {
+fn start_group(
+    cluster: &Cluster<Store>,
+    group: u32,
+) -> impl Future<Output = Vec<Server<Store>>> + use<> {
     let config = GroupConfig::new(GroupId(group), cluster.members(cluster.nodes()));
     let start = |node| cluster.host(node).expect("it runs").start(config.clone(), Store::default);
     let starts: Vec<_> = cluster.nodes().into_iter().map(start).collect();
@@ -34,7 +37,7 @@ fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
     let cluster = Cluster::new(1, 3, Store::default);
     cluster.block_on(async {
         let mut groups = Vec::new();
-        for start in (1..1000).map(|group| start(&cluster, group)).collect::<Vec<_>>() {
+        for start in (1..1000).map(|group| start_group(&cluster, group)).collect::<Vec<_>>() {
             groups.push(start.await);
         }
         for call in groups.iter().map(|it| it[1].submit("kx")).collect::<Vec<_>>() {
@@ -70,7 +73,7 @@ fn a_wiped_host_fetches_the_snapshots_of_many_groups_without_long_pauses() {
     config.host.log_bytes = 1;
     let cluster = Cluster::with_config(config, Store::default);
     cluster.block_on(async {
-        let starts: Vec<_> = (1..=100).map(|group| start(&cluster, group)).collect();
+        let starts: Vec<_> = (1..=100).map(|group| start_group(&cluster, group)).collect();
         let mut groups = Vec::new();
         for start in starts {
             groups.push(start.await);
@@ -97,7 +100,7 @@ fn a_wiped_host_fetches_the_snapshots_of_many_groups_without_long_pauses() {
 fn one_group_is_stopped_started_again_and_deleted_while_another_runs() {
     on_unchecked_clusters(3, async |cluster| {
         let (group, host) = (GroupId(3), cluster.host(N1).unwrap());
-        let servers = start(cluster, group.0).await;
+        let servers = start_group(cluster, group.0).await;
         let (old, handle) = (&servers[0], servers[0].handle());
         assert_eq!(handle.submit("kx").await.unwrap(), 1);
         let running = rejection(host.delete(group).await);

@@ -14,8 +14,8 @@ use crate::protocol::frame::HostMsg;
 use crate::testing::{Cluster, Disk, Task};
 use crate::{ConfigError, Error, GroupConfig, HostConfig, Phase, Reason};
 
-/// Submits commands through a member for some seconds. Each must succeed, unless a snapshot overtakes it.
-fn spawn_load(cluster: &Cluster<Store>, node: NodeId) -> Task<()> {
+/// Submits commands through `node` for a few seconds. Each must succeed, unless an installed snapshot hides its result.
+fn spawn_write_load(cluster: &Cluster<Store>, node: NodeId) -> Task<()> {
     let clone = cluster.clone();
     cluster.spawn(async move {
         for _ in 0..100 {
@@ -36,7 +36,7 @@ fn the_members_that_leave_can_be_switched_off_when_the_change_returns() {
             fill_log(cluster, N1).await;
             let mut nodes = stays.to_vec();
             nodes.resize_with(3, || cluster.add_host());
-            let load = stays.first().map(|&node| spawn_load(cluster, node));
+            let load = stays.first().map(|&node| spawn_write_load(cluster, node));
             let members = cluster.members(nodes.clone());
             cluster.server(N1).await.change_members(members.clone()).await.unwrap();
             if let Some(load) = load {
@@ -252,7 +252,7 @@ fn two_of_five_that_lose_their_disks_together_vote_again() {
 fn a_chosen_leader_takes_over_and_again_after_its_restart() {
     run_on_clusters(3, async |cluster| {
         cluster.settle().await;
-        let load = spawn_load(cluster, N2);
+        let load = spawn_write_load(cluster, N2);
         for node in [N2, N1, N3] {
             cluster.server(N1).await.transfer_leadership(node).await.unwrap();
             assert_eq!(status(cluster, N1).await.leader(), Some(node));

@@ -51,7 +51,7 @@ fn on_unchecked_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
 }
 
 fn clusters(voters: u64, adjust: impl Fn(&mut HostConfig)) -> impl Iterator<Item = Cluster<Store>> {
-    seeds(0..4).map(move |seed| {
+    seed_range(0..4).map(move |seed| {
         let mut config =
             ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, voters) };
         adjust(&mut config.host);
@@ -126,7 +126,6 @@ fn drop_messages<M: Replicated>(
     });
 }
 
-/// The reason for which a call was rejected.
 #[track_caller]
 fn rejection<T: std::fmt::Debug>(result: Result<T, Error>) -> Reason {
     match result {
@@ -135,7 +134,7 @@ fn rejection<T: std::fmt::Debug>(result: Result<T, Error>) -> Reason {
     }
 }
 
-fn seeds(usual: std::ops::Range<u64>) -> std::ops::Range<u64> {
+fn seed_range(usual: std::ops::Range<u64>) -> std::ops::Range<u64> {
     let Ok(range) = std::env::var("SUNSTAR_RAFT_SERVER_SEEDS") else { return usual };
     let (from, to) = range.split_once("..").expect("SUNSTAR_RAFT_SERVER_SEEDS=from..to");
     from.parse().expect("a seed")..to.parse().expect("a seed")

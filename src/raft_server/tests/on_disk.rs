@@ -6,14 +6,14 @@ use super::disk_store::{Device, DiskCluster, DiskStore, disk_cluster};
 use super::store::Store;
 use super::{
     GROUP, N1, N2, N3, SECOND, drop_messages, fill_log, lane_count, metrics, on_unchecked_clusters,
-    rejection, seeds, status,
+    rejection, seed_range, status,
 };
 use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::ClusterConfig;
 use crate::{GroupConfig, NodeId, Reason};
 
 fn on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
-    for seed in seeds(0..2) {
+    for seed in seed_range(0..2) {
         let cluster =
             disk_cluster(ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) });
         cluster.simulation().set_time_limit(600 * SECOND);
@@ -26,7 +26,7 @@ fn on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
     }
 }
 
-async fn device(cluster: &DiskCluster, node: NodeId) -> Rc<Device> {
+async fn disk_of(cluster: &DiskCluster, node: NodeId) -> Rc<Device> {
     cluster.server(node).await.read_stale(|it| it.device.clone())
 }
 
@@ -38,7 +38,7 @@ async fn list_length(cluster: &DiskCluster, node: NodeId) -> usize {
 
 /// Restarts a member while its on-disk state machine is ahead of the snapshot position that its host stored.
 async fn restart_with_machine_ahead(cluster: &DiskCluster, node: NodeId) {
-    let device = device(cluster, node).await;
+    let device = disk_of(cluster, node).await;
     device.hanging.set("sync");
     fill_log(cluster, node).await;
     device.commits.replace_with(|commits| commits.pop().into_iter().collect());
@@ -52,7 +52,7 @@ fn a_restart_executes_only_what_the_machine_lacks() {
         restart_with_machine_ahead(cluster, N2).await;
         cluster.server(N2).await.submit("fx").await.unwrap();
         assert_eq!(
-            (list_length(cluster, N2).await, device(cluster, N2).await.executed.get()),
+            (list_length(cluster, N2).await, disk_of(cluster, N2).await.executed.get()),
             (1201, 1)
         );
         assert_eq!(metrics(cluster, N2).await.snapshots_installed, 0);
@@ -83,7 +83,7 @@ fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
         cluster.crash(N2);
         cluster.restart(N3);
         assert_eq!(
-            (list_length(cluster, N3).await, device(cluster, N3).await.executed.get()),
+            (list_length(cluster, N3).await, disk_of(cluster, N3).await.executed.get()),
             (1800, 0)
         );
     });
@@ -95,7 +95,7 @@ fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
         on_disk_clusters(async |cluster| {
             let joiner = cluster.add_host();
             for node in cluster.nodes() {
-                device(cluster, node).await.hanging.set(step);
+                disk_of(cluster, node).await.hanging.set(step);
             }
             cluster.server(N1).await.add_learner(joiner, cluster.address(joiner)).await.unwrap();
             for _ in 0..3 {
@@ -103,7 +103,7 @@ fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
                 fill_log(cluster, N1).await;
             }
             for node in cluster.nodes() {
-                device(cluster, node).await.hanging.take();
+                disk_of(cluster, node).await.hanging.take();
             }
             assert_eq!(list_length(cluster, joiner).await, 2400);
             assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1, "{step}");
@@ -119,13 +119,13 @@ fn the_log_kept_for_a_joiner_respects_its_limit() {
     cluster.block_on(async {
         fill_log(&cluster, N1).await;
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        device(&cluster, joiner).await.hanging.set("write");
+        disk_of(&cluster, joiner).await.hanging.set("write");
         for _ in 0..12 {
             cluster.sleep(SECOND).await;
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             assert!(metrics(&cluster, N1).await.log_bytes < 6 << 20);
         }
-        device(&cluster, joiner).await.hanging.take();
+        disk_of(&cluster, joiner).await.hanging.take();
         assert_eq!(list_length(&cluster, joiner).await, 600);
     });
 }
@@ -135,14 +135,14 @@ fn writes_during_a_transfer_are_spilled_and_reach_the_joiner() {
     on_disk_clusters(async |cluster| {
         cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        device(cluster, joiner).await.hanging.set("write");
+        disk_of(cluster, joiner).await.hanging.set("write");
         for _ in 0..30 {
             cluster.sleep(SECOND).await;
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             cluster.server(N1).await.submit("fx").await.unwrap();
             assert!(metrics(cluster, N1).await.log_bytes < 12 << 20);
         }
-        device(cluster, joiner).await.hanging.take();
+        disk_of(cluster, joiner).await.hanging.take();
         assert_eq!(list_length(cluster, joiner).await, 630);
         assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1);
     });
@@ -156,7 +156,7 @@ fn an_idle_leader_drops_the_spills_of_a_joiner_that_has_died() {
         cluster.sleep(5 * SECOND).await;
         let users = cluster.disk(N1).ref_count();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        device(&cluster, joiner).await.hanging.set("write");
+        disk_of(&cluster, joiner).await.hanging.set("write");
         for _ in 0..12 {
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             cluster.sleep(SECOND).await;
@@ -176,13 +176,13 @@ fn a_snapshot_that_fails_is_dropped_and_tried_again() {
             cluster.restart(N3);
             for (failing, applied) in [(step, 0), ("drop", 60)] {
                 for node in cluster.nodes() {
-                    device(cluster, node).await.failing.set(failing);
+                    disk_of(cluster, node).await.failing.set(failing);
                 }
                 cluster.sleep(25 * SECOND).await;
                 assert_eq!(status(cluster, N3).await.applied, applied, "{step}");
             }
             for node in cluster.nodes() {
-                assert!(device(cluster, node).await.snapshots.borrow().is_empty(), "{step}");
+                assert!(disk_of(cluster, node).await.snapshots.borrow().is_empty(), "{step}");
             }
         });
     }
@@ -196,7 +196,7 @@ fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
                 cluster.wipe(N3);
                 cluster.restart(N3);
             }
-            let device = device(cluster, N3).await;
+            let device = disk_of(cluster, N3).await;
             device.failing.set(step);
             fill_log(cluster, N1).await;
             let reason = rejection(cluster.stopped(N3).await);
@@ -211,7 +211,7 @@ fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
 #[test]
 fn a_machine_whose_sync_hangs_keeps_a_bounded_log() {
     on_disk_clusters(async |cluster| {
-        device(cluster, N1).await.hanging.set("sync");
+        disk_of(cluster, N1).await.hanging.set("sync");
         for _ in 0..120 {
             cluster.server(N2).await.submit(vec![0; 1 << 20]).await.unwrap();
         }

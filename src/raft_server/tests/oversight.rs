@@ -4,8 +4,8 @@ use futures_lite::future::{poll_once, zip};
 
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, fill_log, lane_count, metrics, rejection, run_on_clusters, seeds,
-    status,
+    GROUP, N1, N2, N3, SECOND, fill_log, lane_count, metrics, rejection, run_on_clusters,
+    seed_range, status,
 };
 use crate::testing::{Cluster, ClusterConfig};
 use crate::{
@@ -42,7 +42,7 @@ impl StateMachine for VetoMachine {
 
 #[test]
 fn the_machine_sees_each_change_before_vetoing_the_next() {
-    for seed in seeds(0..4) {
+    for seed in seed_range(0..4) {
         let cluster = Cluster::with_config(
             ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 4) },
             VetoMachine::default,
@@ -92,7 +92,7 @@ fn only_one_of_concurrent_conditional_changes_succeeds() {
     });
 }
 
-async fn drain(events: &mut Events) -> Vec<Event> {
+async fn drain_events(events: &mut Events) -> Vec<Event> {
     let mut taken = Vec::new();
     while let Some(Some(event)) = poll_once(events.receive()).await {
         taken.push(event);
@@ -114,19 +114,19 @@ fn events_report_each_change_and_slow_readers_get_the_last() {
         let mut events = server.handle().events();
         cluster.sleep(SECOND).await;
         assert_eq!(
-            drain(&mut events).await,
+            drain_events(&mut events).await,
             [Event::Phase(Phase::Serving), members(&[N1, N2, N3], false), led(N1, term)]
         );
         server.remove_member(N3).await.unwrap();
-        assert_eq!(drain(&mut events).await, [true, false].map(|it| members(&[N1, N2], it)));
+        assert_eq!(drain_events(&mut events).await, [true, false].map(|it| members(&[N1, N2], it)));
         for node in [N2, N1].repeat(50) {
             server.transfer_leadership(node).await.unwrap();
         }
         cluster.sleep(5 * SECOND).await;
-        let first = drain(&mut events).await;
+        let first = drain_events(&mut events).await;
         assert!(first.len() < 70 && first.contains(&led(N2, term + 1)), "{first:?}");
         cluster.sleep(SECOND).await;
-        assert_eq!(drain(&mut events).await, [led(N1, term + 100)]);
+        assert_eq!(drain_events(&mut events).await, [led(N1, term + 100)]);
         let mut removed = cluster.server(N3).await.events();
         assert_eq!(removed.receive().await, Some(Event::Phase(Phase::Removed)));
         server.stop().await.unwrap();

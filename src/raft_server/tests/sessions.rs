@@ -1,4 +1,4 @@
-//! Commands that are retried run once.
+//! Tests that retried commands are executed only once.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,12 +7,12 @@ use sunstar_testbed::extent;
 
 use super::disk_store::disk_cluster;
 use super::store::Store;
-use super::{MILLISECOND, N1, N2, SECOND, lane_count, seeds};
+use super::{MILLISECOND, N1, N2, SECOND, lane_count, seed_range};
 use crate::sessions::{SessionError, SessionReply, Sessions};
 use crate::testing::{Cluster, ClusterConfig, Faults};
 use crate::{BoxError, Position, Replicated, StateMachine};
 
-/// Three clients append to a list each, and submit every command until it was answered twice. Returns the unknown outcomes.
+/// Runs three clients that each append to a list, resubmitting each command until answered twice. Counts unknown outcomes.
 fn retry_under_faults<M: Replicated<Output = SessionReply<usize>>>(
     cluster: &Cluster<M>,
     store: fn(&M) -> &Store,
@@ -52,7 +52,7 @@ fn retry_under_faults<M: Replicated<Output = SessionReply<usize>>>(
 #[test]
 fn retried_commands_run_once_under_all_faults_in_memory_and_on_disk() {
     let mut unknown = 0;
-    for seed in seeds(0..extent(2, 6)) {
+    for seed in seed_range(0..extent(2, 6)) {
         let mut config = ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) };
         config.host.request_timeout = SECOND;
         let cluster = Cluster::with_config(config.clone(), Sessions::<Store>::default);

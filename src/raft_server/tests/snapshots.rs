@@ -1,11 +1,11 @@
-//! Snapshots of any shape, and storage that fails.
+//! Tests snapshots of various sizes and shapes, and storage failures.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use super::{
     GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, lane_count, rejection,
-    run_on_clusters, seeds, status,
+    run_on_clusters, seed_range, status,
 };
 use crate::parts::{CHUNK_BYTES_MAX, StorageError};
 use crate::protocol::frame::{GroupMsg, HostMsg};
@@ -43,7 +43,7 @@ impl StateMachine for RecordMachine {
 #[test]
 fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
     const CHUNK: usize = CHUNK_BYTES_MAX;
-    for seed in seeds(0..2) {
+    for seed in seed_range(0..2) {
         let config = ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) };
         let cluster = Cluster::with_config(config, RecordMachine::default);
         let last_chunk = Rc::new(Cell::new(0));

@@ -11,26 +11,26 @@ use sunstar_history::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 use sunstar_testbed::extent;
 
 use super::store::Store;
-use super::{SECOND, drop_messages, seeds, status};
+use super::{SECOND, drop_messages, seed_range, status};
 use crate::protocol::frame::HostMsg;
 use crate::testing::{Cluster, ClusterConfig, Faults};
 use crate::{Error, GroupConfig, GroupId, Lease, NodeId, Phase};
 
-const CLIENTS: u64 = 5;
-const KEYS: u8 = 3;
+const CLIENT_COUNT: u64 = 5;
+const KEY_COUNT: u8 = 3;
 
 /// The operations and results that the clients observed.
 #[derive(Default)]
 struct History {
     records: Vec<Record>,
     /// The indices in `records` of successful `enqueue` calls, which return no list length.
-    enqueued: Vec<usize>,
+    enqueue_indices: Vec<usize>,
 }
 
 #[test]
 fn histories_are_linearizable_and_groups_become_idle() {
     let (mut answered, mut runs, mut failed) = (0, 0, Vec::new());
-    for seed in seeds(0..SEEDS / extent(4, 1)) {
+    for seed in seed_range(0..SEED_COUNT / extent(4, 1)) {
         match catch_unwind(AssertUnwindSafe(|| run_with_faults(seed))) {
             Ok(records) => answered += records.iter().filter_map(Record::answer).count(),
             Err(_) => failed.push(seed),
@@ -41,7 +41,7 @@ fn histories_are_linearizable_and_groups_become_idle() {
     assert!(runs < 20 || answered > 100 * runs, "{answered} answers in {runs} runs");
 }
 
-const SEEDS: u64 = 40;
+const SEED_COUNT: u64 = 40;
 
 #[test]
 fn a_seed_gives_the_same_run_again() {
@@ -81,7 +81,7 @@ fn run_with_faults(seed: u64) -> Vec<Record> {
     }
     let history = Rc::new(RefCell::new(History::default()));
     let clients =
-        (0..CLIENTS).map(|id| cluster.spawn(client(cluster.clone(), id, history.clone())));
+        (0..CLIENT_COUNT).map(|id| cluster.spawn(run_client(cluster.clone(), id, history.clone())));
     for client in clients.collect::<Vec<_>>() {
         cluster.block_on(client);
     }
@@ -96,7 +96,7 @@ fn run_with_faults(seed: u64) -> Vec<Record> {
 }
 
 /// Makes calls for half a minute, in bursts. It does not wait long for an answer before its next call.
-async fn client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<History>>) {
+async fn run_client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<History>>) {
     let mut calls = Vec::new();
     while cluster.simulation().elapsed() < 30 * SECOND {
         let pause = if cluster.random(12) == 0 { 3000 } else { 40 };
@@ -121,7 +121,7 @@ async fn client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<History>>)
 
 async fn random_call(cluster: Cluster<Store>, number: u64, history: Rc<RefCell<History>>) {
     let server = cluster.any_server().await;
-    let key = u8::try_from(cluster.random(KEYS.into())).expect("below KEYS");
+    let key = u8::try_from(cluster.random(KEY_COUNT.into())).expect("below KEYS");
     let (value, invoked) = (format!("{number};").into_bytes(), cluster.simulation().now());
     let (command, kind) = ([&[key], &value[..]].concat(), cluster.random(5));
     let (operation, result) = match kind {
@@ -131,8 +131,8 @@ async fn random_call(cluster: Cluster<Store>, number: u64, history: Rc<RefCell<H
         }
         _ => (Operation::Append { value }, server.submit(command).await.map(append_answer)),
     };
-    let History { records, enqueued } = &mut *history.borrow_mut();
-    enqueued.extend((kind == 2 && result.is_ok()).then_some(records.len()));
+    let History { records, enqueue_indices } = &mut *history.borrow_mut();
+    enqueue_indices.extend((kind == 2 && result.is_ok()).then_some(records.len()));
     let begun = Begun { client: number, key: vec![key], operation, invoked };
     records.push(finish_record(begun, result, &cluster));
 }
@@ -159,8 +159,8 @@ fn append_answer(length: usize) -> Answer {
 /// Adds reads of the final state, and derives each `enqueue`'s result from its position in that state. The checker then
 /// tests whether that position fits the call's timing.
 fn complete_history(history: History, state: &Store, cluster: &Cluster<Store>) -> Vec<Record> {
-    let History { mut records, enqueued } = history;
-    for at in enqueued {
+    let History { mut records, enqueue_indices } = history;
+    for at in enqueue_indices {
         let Record { key, operation: Operation::Append { value }, outcome, .. } = &mut records[at]
         else {
             unreachable!("only appends are enqueued");
@@ -173,7 +173,7 @@ fn complete_history(history: History, state: &Store, cluster: &Cluster<Store>) -
         assert!(is_there, "seed {}: an enqueued command is lost", cluster.simulation().seed());
         *outcome = Outcome::Applied(append_answer(length));
     }
-    for key in 0..KEYS {
+    for key in 0..KEY_COUNT {
         let invoked = cluster.simulation().now();
         let begun = Begun { client: u64::MAX, key: vec![key], operation: Operation::Get, invoked };
         records.push(finish_record(begun, Ok(get_answer(state.get(key))), cluster));
@@ -188,7 +188,7 @@ async fn assert_becomes_idle(cluster: &Cluster<Store>) {
     cluster.sleep(15 * SECOND).await;
     let servers = cluster.settle().await;
     for server in &servers {
-        server.submit([KEYS]).await.expect("a group without faults takes commands");
+        server.submit([KEY_COUNT]).await.expect("a group without faults takes commands");
     }
     // Ignore joiners that were removed before they finished joining, because they keep sending discovery requests.
     let mut seekers = Vec::new();

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
 use super::store::Store;
-use super::{MILLISECOND, N1, N2, N3, SECOND, seeds};
+use super::{MILLISECOND, N1, N2, N3, SECOND, seed_range};
 use crate::testing::{Cluster, Faults, Simulation};
 use crate::{BoxError, Position, StateMachine};
 
@@ -66,7 +66,7 @@ impl StateMachine for SumMachine {
     }
 }
 
-fn run(seed: u64, bug: Bug, faults: &Faults) {
+fn run_with_bug(seed: u64, bug: Bug, faults: &Faults) {
     let world = Cell::new(0);
     let cluster = Cluster::new(seed, 3, move || {
         world.update(|world| world + 1);
@@ -89,7 +89,7 @@ fn panic_message(test: impl FnOnce()) -> String {
 
 #[test]
 fn a_machine_whose_records_come_in_any_order_passes() {
-    seeds(0..4).for_each(|seed| run(seed, Bug::None, &Faults::all()));
+    seed_range(0..4).for_each(|seed| run_with_bug(seed, Bug::None, &Faults::all()));
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn each_machine_bug_is_reported_with_its_seed() {
         (Bug::CannotRestore, "could not convert slice"),
     ] {
         for (seed, faults) in [(1, Faults::default()), (2, Faults::all())] {
-            let text = panic_message(|| run(seed, mistake, &faults));
+            let text = panic_message(|| run_with_bug(seed, mistake, &faults));
             assert!(text.starts_with(&format!("seed {seed}: ")) && text.contains(name), "{text}");
         }
     }

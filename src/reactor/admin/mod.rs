@@ -28,16 +28,12 @@ pub(crate) enum Caller {
     Node(NodeId, u64),
 }
 
-/// The kind of an administrator's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A `GroupOperation`.
     Group,
-    /// A `PlacementOperation`.
     Placement,
 }
 
-/// A request for a group's leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderRequest {
     pub(crate) ticket: u64,
@@ -67,7 +63,6 @@ impl Administration {
         Self { last_request_id, ..Self::default() }
     }
 
-    /// Moves the pending answers to `effects`.
     pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
         effects.admin_answers.append(&mut self.answers);
         effects.admin_unanswered.append(&mut self.unanswered);

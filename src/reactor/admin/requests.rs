@@ -10,7 +10,7 @@ use super::{Administration, Caller, Kind, LeaderRequest};
 use crate::core::Core;
 use crate::effects::{AdminAnswer, AdminOutcome};
 use crate::host::Host;
-use crate::messages::admin::{GroupAnswer, GroupReason, GroupRefusal, refusal, unknown_group};
+use crate::messages::admin::{GroupAnswer, GroupError, GroupRefusal, refusal, unknown_group};
 use crate::messages::master::PlacementAnswer;
 
 /// The maximum number of forwarded requests in flight. Beyond it the oldest is dropped, and its sender times out.
@@ -51,7 +51,7 @@ impl Administration {
     ) -> Result<(), GroupRefusal> {
         let group = question.group;
         let known = host.core.known_leader(group).ok_or_else(|| unknown_group(group))?;
-        let replica = host.position(group).and_then(|i| host.replicas[i].raft.leader());
+        let replica = host.index_of(group).and_then(|i| host.replicas[i].raft.leader());
         let leader = replica.unwrap_or(known);
         let body = &serde_json::to_vec(operation).expect("an operation is plain data");
         self.last_request_id += 1;
@@ -59,7 +59,7 @@ impl Administration {
         let node = host.core.config.node;
         if leader == node {
             let message = format!("{node} led {group} last, and leads it no longer");
-            return Err(refusal(GroupReason::NoLeader, message));
+            return Err(refusal(GroupError::NoLeader, message));
         }
         if !host.core.peers.send_body(
             leader,
@@ -85,7 +85,7 @@ impl Administration {
     ) {
         match asker {
             Caller::Local(ticket) => {
-                let lost = |refusal: &GroupRefusal| refusal.reason == GroupReason::NoLeader;
+                let lost = |refusal: &GroupRefusal| refusal.reason == GroupError::NoLeader;
                 if answer.as_ref().is_err_and(lost) {
                     // Look up the leader now, so that the next request can reach it.
                     core.query_location(group);
@@ -117,9 +117,8 @@ impl Administration {
         }
     }
 
-    /// Passes the shard master's answer to this node's administrator.
     fn answer_local_placement(&mut self, core: &mut Core, ticket: u64, answer: PlacementAnswer) {
-        if answer.as_ref().is_err_and(|refused| refused.reason == GroupReason::NoLeader) {
+        if answer.as_ref().is_err_and(|refused| refused.reason == GroupError::NoLeader) {
             // Look up the leader now, so that the next request can reach it.
             core.query_location(META);
         }
@@ -129,12 +128,11 @@ impl Administration {
 }
 
 fn leader_unreachable(leader: NodeId, group: GroupId) -> GroupRefusal {
-    refusal(GroupReason::NoLeader, format!("{leader} led {group} last and cannot be reached"))
+    refusal(GroupError::NoLeader, format!("{leader} led {group} last and cannot be reached"))
 }
 
-/// Parses a leader's reply.
 fn parse_answer<T: DeserializeOwned>(body: &[u8]) -> Result<T, GroupRefusal> {
     serde_json::from_slice(body).unwrap_or_else(|error| {
-        Err(refusal(GroupReason::Invalid, format!("the leader's answer: {error}")))
+        Err(refusal(GroupError::Invalid, format!("the leader's answer: {error}")))
     })
 }

@@ -11,15 +11,15 @@ use sunstar_base::Time;
 /// The replicas of a core that have hashes to compare, or are quarantined.
 #[derive(Debug, Default)]
 pub(crate) struct HashCheckSchedule {
-    /// The positions of the replicas to review, without duplicates.
+    /// The positions of the replicas with a hash comparison or repair to run, without duplicates.
     pending: Vec<usize>,
-    /// When the pending replicas are next reviewed; `None` while there are none.
-    review_at: Option<Time>,
+    /// When the scheduled replicas next compare state hashes or continue repairs; `None` while there are none.
+    next_check_at: Option<Time>,
 }
 
 impl HashCheckSchedule {
     /// When `Self::compare_states` has something to do.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.review_at
+        self.next_check_at
     }
 }

@@ -49,7 +49,7 @@ impl Replica {
             return false;
         }
         let (term, last) = (self.raft.term(), self.last_known_index());
-        let news = self.is_leader() && self.agreement.hashes.has_uncompared(term, last);
+        let news = self.is_leader() && self.divergence.hashes.has_uncompared(term, last);
         self.is_hosted() && (news || self.is_quarantined())
     }
 
@@ -67,7 +67,7 @@ impl Replica {
         let others: Vec<NodeId> =
             members.filter(|&node| node != own && core.peers.is_up(node)).collect();
         let (term, last) = (self.raft.term(), self.last_known_index());
-        let Some((index, unheard)) = self.agreement.hashes.poll(term, last, &others) else {
+        let Some((index, unheard)) = self.divergence.hashes.poll(term, last, &others) else {
             return false;
         };
         for member in unheard {
@@ -80,15 +80,15 @@ impl Replica {
     /// Arranges to record this replica's state hash at `index`, and reports it at once if it is already known.
     fn record_own_hash(&mut self, core: &mut Core, now: Time, index: Index) {
         let applied = (self.applied_index(), self.machine.state_hash());
-        if let Some(hash) = self.agreement.hashes.request_hash(index, applied) {
+        if let Some(hash) = self.divergence.hashes.request_hash(index, applied) {
             self.report_hash(core, now, index, hash);
         }
     }
 
     /// Sends the leader the state hash that was recorded in this event-loop turn, if any.
     pub(crate) fn report_recorded_hash(&mut self, core: &mut Core, now: Time) {
-        let Some(index) = self.agreement.unreported_index.take() else { return };
-        if let Some(hash) = self.agreement.hashes.recorded_at(index) {
+        let Some(index) = self.divergence.unreported_index.take() else { return };
+        if let Some(hash) = self.divergence.hashes.recorded_at(index) {
             self.report_hash(core, now, index, hash);
         }
     }
@@ -107,7 +107,6 @@ impl Replica {
         }
     }
 
-    /// Handles another member's message about state hashes.
     pub(crate) fn handle_state_message(
         &mut self,
         core: &mut Core,
@@ -120,7 +119,7 @@ impl Replica {
         match message {
             HashMessage::Ask { index } if from_leader => self.record_own_hash(core, now, index),
             HashMessage::Verdict { index, hash } if from_leader => {
-                self.on_verdict(core, now, from, index, hash);
+                self.on_majority(core, now, from, index, hash);
             }
             HashMessage::Undecided { index, hash } if from_leader => {
                 self.handle_hash_tie(core, from, index, hash);
@@ -150,7 +149,7 @@ impl Replica {
         let is_up = |node| node == own || core.peers.is_up(node);
         let configuration = self.raft.configuration();
         let Some(judgement) =
-            self.agreement.hashes.add_hash(from, index, hash, configuration, is_up)
+            self.divergence.hashes.add_hash(from, index, hash, configuration, is_up)
         else {
             return;
         };
@@ -169,9 +168,9 @@ impl Replica {
                     self.quarantine(core, now);
                 }
             }
-            HashVerdict::Undecided => {
+            HashVerdict::NoMajority => {
                 core.divergences.0 += 1;
-                let Some(hash) = self.agreement.hashes.recorded_at(index) else { return };
+                let Some(hash) = self.divergence.hashes.recorded_at(index) else { return };
                 let members: Vec<NodeId> = self.raft.configuration().members().collect();
                 for member in members.into_iter().filter(|&member| member != own) {
                     self.send_state_message(core, member, HashMessage::Undecided { index, hash });
@@ -180,9 +179,8 @@ impl Replica {
         }
     }
 
-    /// Logs an error if replicas differ.
     fn log_divergence(&self, judgement: &HashVerdict) {
-        let Some(difference) = self.agreement.hashes.difference() else { return };
+        let Some(difference) = self.divergence.hashes.last_mismatch() else { return };
         let (group, index) = (self.group, difference.index);
         let hashes = difference.to_string();
         match judgement {
@@ -194,7 +192,7 @@ impl Replica {
                 wrong = ?members,
                 "replicas of one group hold different states: those in the minority are quarantined"
             ),
-            HashVerdict::Undecided => tracing::error!(
+            HashVerdict::NoMajority => tracing::error!(
                 %group,
                 %index,
                 hashes,
@@ -205,12 +203,20 @@ impl Replica {
     }
 
     /// Handles the majority's hash as sent by the leader, and quarantines this replica if its own hash differs.
-    fn on_verdict(&mut self, core: &mut Core, now: Time, leader: NodeId, index: Index, right: u64) {
-        let Some(own) = self.agreement.hashes.recorded_at(index).filter(|own| *own != right) else {
+    fn on_majority(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        leader: NodeId,
+        index: Index,
+        right: u64,
+    ) {
+        let Some(own) = self.divergence.hashes.recorded_at(index).filter(|own| *own != right)
+        else {
             return;
         };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, right)]);
-        self.agreement.hashes.record_difference(index, hashes);
+        self.divergence.hashes.record_mismatch(index, hashes);
         if !self.is_quarantined() {
             self.quarantine(core, now);
         }
@@ -218,16 +224,16 @@ impl Replica {
 
     /// Handles the leader's report that the state hashes differ and none has a majority.
     fn handle_hash_tie(&mut self, core: &mut Core, leader: NodeId, index: Index, hash: u64) {
-        let Some(own) = self.agreement.hashes.recorded_at(index) else { return };
+        let Some(own) = self.divergence.hashes.recorded_at(index) else { return };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, hash)]);
-        self.agreement.hashes.record_difference(index, hashes);
+        self.divergence.hashes.record_mismatch(index, hashes);
         core.divergences.0 += 1;
-        self.log_divergence(&HashVerdict::Undecided);
+        self.log_divergence(&HashVerdict::NoMajority);
     }
 
     fn quarantine(&mut self, core: &mut Core, now: Time) {
         let difference =
-            self.agreement.hashes.difference().map(ToString::to_string).unwrap_or_default();
+            self.divergence.hashes.last_mismatch().map(ToString::to_string).unwrap_or_default();
         tracing::error!(
             group = %self.group,
             core = %core.config.core,
@@ -250,9 +256,9 @@ impl Replica {
     }
 
     fn enter_quarantine(&mut self, core: &mut Core, now: Time) {
-        self.agreement.quarantine =
+        self.divergence.quarantine =
             Some(Box::new(Quarantine { repair_snapshot: None, leader_seen_at: now }));
-        self.agreement.healing.begin(now, core.config.election_timeout);
+        self.divergence.healing.begin(now, core.config.election_timeout);
         self.raft.bar(true);
         self.refuse_all_requests(core);
         self.hand_over(core, now);
@@ -266,13 +272,13 @@ impl Replica {
         }
         let waits = self.download.is_active()
             || core.snapshots.is_writing(self.group)
-            || self.agreement.quarantine.as_ref().is_some_and(|it| it.repair_snapshot.is_some());
+            || self.divergence.quarantine.as_ref().is_some_and(|it| it.repair_snapshot.is_some());
         let timeout = core.config.election_timeout;
         if waits {
-            return self.agreement.healing.postpone(now, timeout);
+            return self.divergence.healing.postpone(now, timeout);
         }
         if let Some(leader) = self.raft.leader()
-            && self.agreement.healing.try_attempt(now, timeout)
+            && self.divergence.healing.try_attempt(now, timeout)
         {
             self.log_heal_attempt(leader);
             self.send_state_message(core, leader, HashMessage::Wants);
@@ -281,7 +287,7 @@ impl Replica {
 
     fn campaign_if_leaderless(&mut self, core: &Core, now: Time) {
         let is_led = self.is_leader() || self.raft.leader().is_some_and(|it| core.peers.is_up(it));
-        let Some(quarantine) = &mut self.agreement.quarantine else { return };
+        let Some(quarantine) = &mut self.divergence.quarantine else { return };
         let timeout = Micros(core.config.election_timeout.0 * CAMPAIGN_AFTER_TIMEOUTS);
         if is_led {
             quarantine.leader_seen_at = now;
@@ -293,8 +299,8 @@ impl Replica {
     }
 
     fn log_heal_attempt(&self, leader: NodeId) {
-        let (group, attempts) = (self.group, self.agreement.healing.attempts());
-        if self.agreement.healing.needs_attention() {
+        let (group, attempts) = (self.group, self.divergence.healing.attempts());
+        if self.divergence.healing.needs_attention() {
             tracing::error!(
                 %group,
                 %leader,
@@ -310,7 +316,7 @@ impl Replica {
 
     /// Stores the leader's snapshot, now durable on this node, until it can replace the quarantined state.
     pub(crate) fn store_repair_snapshot(&mut self, meta: SnapshotMeta, install: Install) {
-        if let Some(quarantine) = &mut self.agreement.quarantine {
+        if let Some(quarantine) = &mut self.divergence.quarantine {
             quarantine.repair_snapshot = Some((meta, install));
         }
     }
@@ -325,30 +331,30 @@ impl HashCheckSchedule {
     /// Adds the replica at `i` to the pending ones, if it has hashes to compare or is quarantined.
     pub(crate) fn schedule(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
-        if !replica.agreement.is_scheduled && replica.needs_comparison() {
-            replica.agreement.is_scheduled = true;
+        if !replica.divergence.is_scheduled && replica.needs_comparison() {
+            replica.divergence.is_scheduled = true;
             self.pending.push(i);
             let due = now + host.core.config.election_timeout;
-            self.review_at.get_or_insert(due);
+            self.next_check_at.get_or_insert(due);
         }
     }
 
     /// Once per election timeout, makes each pending replica compare state hashes or continue its repair.
     pub(crate) fn compare_states(&mut self, host: &mut Host, now: Time) {
-        if self.review_at.is_none_or(|due| due > now) {
+        if self.next_check_at.is_none_or(|due| due > now) {
             return;
         }
-        self.review_at = None;
+        self.next_check_at = None;
         for i in std::mem::take(&mut self.pending) {
             let replica = host.touch(i);
-            replica.agreement.is_scheduled = false;
+            replica.divergence.is_scheduled = false;
             if host.replicas[i].compare_hashes(&mut host.core, now) {
-                host.replicas[i].agreement.is_scheduled = true;
+                host.replicas[i].divergence.is_scheduled = true;
                 self.pending.push(i);
             }
         }
         if !self.pending.is_empty() {
-            self.review_at = Some(now + host.core.config.election_timeout);
+            self.next_check_at = Some(now + host.core.config.election_timeout);
         }
     }
 
@@ -358,7 +364,7 @@ impl HashCheckSchedule {
         for i in 0..host.replicas.len() {
             let replica = &mut host.replicas[i];
             if replica.is_leader() && replica.raft.configuration().is_member(node) {
-                replica.agreement.hashes.clear_request();
+                replica.divergence.hashes.clear_request();
                 self.schedule(host, now, i);
             }
         }

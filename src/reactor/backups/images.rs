@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use sunstar_base::{Index, Slot};
-use sunstar_kv::{GarbageQueue, Image, Machine, SNAPSHOT_PAGES, SlotPieces};
-use sunstar_wire::backup::{FetchRequest, Fetched};
+use sunstar_kv::{GarbageQueue, Machine, SNAPSHOT_PAGES, SlotPieces, View};
+use sunstar_wire::backup::{FetchReply, FetchRequest};
 
 /// The maximum number of confirmed images per backup: the one being copied, the last one stored, and one whose copy was
 /// interrupted in between.
@@ -16,9 +16,9 @@ const FETCH_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct BackupImages {
     /// The newest image, until the backup confirms that it is consistent with those of the other groups.
-    pinned: Option<Image>,
+    pinned: Option<View>,
     /// The confirmed images, oldest first. The last one is being copied; the earlier ones are bases for diffs.
-    confirmed: Vec<Image>,
+    confirmed_images: Vec<View>,
     /// The slot that the last reply sent only in part, and its remaining chunks.
     partial_slot: Option<(Slot, SlotPieces)>,
     /// The number of pages of the newest image already sent. A backup fetches slots in order, each only once.
@@ -29,10 +29,10 @@ pub(super) struct BackupImages {
 
 impl BackupImages {
     pub(super) const fn is_empty(&self) -> bool {
-        self.pinned.is_none() && self.confirmed.is_empty()
+        self.pinned.is_none() && self.confirmed_images.is_empty()
     }
 
-    pub(super) fn pin(&mut self, image: Image, remains: &mut GarbageQueue) {
+    pub(super) fn pin(&mut self, image: View, remains: &mut GarbageQueue) {
         self.resolve_pinned(None, remains);
         self.pinned = Some(image);
     }
@@ -44,17 +44,16 @@ impl BackupImages {
             return remains.add_backup_view(image);
         }
         (self.partial_slot, self.sent_pages, self.freed_below) = (None, 0, 0);
-        self.confirmed.push(image);
-        if self.confirmed.len() > IMAGES_MAX {
+        self.confirmed_images.push(image);
+        if self.confirmed_images.len() > IMAGES_MAX {
             // Keep the oldest image: it is the diff base for slots that no interrupted copy has reached.
-            remains.add_backup_view(self.confirmed.remove(1));
+            remains.add_backup_view(self.confirmed_images.remove(1));
         }
     }
 
-    /// Drops all confirmed images except the newest `count`.
     pub(super) fn keep_newest(&mut self, count: usize, remains: &mut GarbageQueue) {
-        let surplus = self.confirmed.len().saturating_sub(count);
-        self.confirmed.drain(..surplus).for_each(|image| remains.add_backup_view(image));
+        let surplus = self.confirmed_images.len().saturating_sub(count);
+        self.confirmed_images.drain(..surplus).for_each(|image| remains.add_backup_view(image));
         // Mark all pages as sent, because a backup keeps a single image only after storing it completely.
         if count <= 1 {
             (self.partial_slot, self.sent_pages) = (None, SNAPSHOT_PAGES);
@@ -64,7 +63,7 @@ impl BackupImages {
     /// Measures `pages` against the live `state`, if available. Returns the images' total cost in bytes, and their count.
     pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> (u64, u64) {
         let (mut bytes, mut count) = (0, 0);
-        for image in self.confirmed.iter_mut().chain(&mut self.pinned) {
+        for image in self.confirmed_images.iter_mut().chain(&mut self.pinned) {
             if let Some(machine) = state {
                 image.measure_overwritten(machine, pages.clone());
             }
@@ -76,7 +75,7 @@ impl BackupImages {
     /// Frees about `bytes` of the pages that are kept only to find differences. Returns the bytes
     /// freed.
     pub(super) fn release(&mut self, bytes: u64, remains: &mut GarbageQueue) -> u64 {
-        let Some((last, earlier)) = self.confirmed.split_last_mut() else { return 0 };
+        let Some((last, earlier)) = self.confirmed_images.split_last_mut() else { return 0 };
         let mut freed = 0;
         for image in earlier {
             freed += image.release(0..SNAPSHOT_PAGES, bytes.saturating_sub(freed), remains);
@@ -96,21 +95,23 @@ impl BackupImages {
     }
 
     /// Returns the next chunks; `None` if the requested image or partly sent slot is no longer available.
-    pub(super) fn fetch(&mut self, fetch: &FetchRequest) -> Option<Fetched<Vec<u8>>> {
+    pub(super) fn fetch(&mut self, fetch: &FetchRequest) -> Option<FetchReply<Vec<u8>>> {
         let (image, earlier) =
-            self.confirmed.split_last().filter(|it| it.0.applied_index() == fetch.index)?;
+            self.confirmed_images.split_last().filter(|it| it.0.applied_index() == fetch.index)?;
         let mut room = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
-        let mut fetched = Fetched { completed: 0, chunks: Vec::new() };
+        let mut fetched = FetchReply { slots_done: 0, chunks: Vec::new() };
         // Slots on freed pages would wrongly appear empty.
-        if fetch.slots.iter().any(|&(slot, _)| Image::page_of_slot(slot) < self.freed_below) {
+        if fetch.slots.iter().any(|&(slot, _)| View::page_of_slot(slot) < self.freed_below) {
             return None;
         }
         for &(slot, stored) in &fetch.slots {
-            self.sent_pages = self.sent_pages.max(Image::page_of_slot(slot));
-            let mut round = if fetched.completed == 0 && fetch.next_chunk > 0 {
-                self.partial_slot.take_if(|it| (it.0, it.1.number()) == (slot, fetch.next_chunk))?.1
+            self.sent_pages = self.sent_pages.max(View::page_of_slot(slot));
+            let mut round = if fetched.slots_done == 0 && fetch.next_chunk > 0 {
+                self.partial_slot
+                    .take_if(|it| (it.0, it.1.sequence()) == (slot, fetch.next_chunk))?
+                    .1
             } else if image.content_hash(slot) == stored {
-                fetched.completed += 1;
+                fetched.slots_done += 1;
                 continue;
             } else {
                 image.slot_chunks(slot, earlier.iter().rfind(|it| it.content_hash(slot) == stored))
@@ -123,7 +124,7 @@ impl BackupImages {
                 self.partial_slot = Some((slot, round));
                 break;
             }
-            fetched.completed += 1;
+            fetched.slots_done += 1;
             if room == 0 {
                 break;
             }

@@ -19,7 +19,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::requests::{Origin, Waiter};
 use crate::replica::Replica;
-use crate::state::clients::answers::Context;
+use crate::state::clients::answers::Header;
 use crate::state::memory::cost::{Cost, IDLE_TIMEOUT, ImageUse};
 
 /// The maximum number of concurrent backups of one group.
@@ -27,18 +27,17 @@ const BACKUPS_MAX: usize = 4;
 
 type Refusal = (Outcome, &'static str);
 
-const NO_REPLICA: Refusal = (Outcome::WrongGroup, "the node has no replica of the group");
-const NO_IMAGE: Refusal = (
+const NO_REPLICA_REFUSAL: Refusal = (Outcome::WrongGroup, "the node has no replica of the group");
+const NO_IMAGE_REFUSAL: Refusal = (
     Outcome::SessionExpired,
     "the node no longer has the state at the cut: it restarted, or needed the memory",
 );
-const BUSY: Refusal = (Outcome::Overloaded, "the node has too much to send");
+const OVERLOADED_REFUSAL: Refusal = (Outcome::Overloaded, "the node has too much to send");
 const TOO_MANY_BACKUPS: Refusal = (
     Outcome::Overloaded,
     "four other backups are running, or were interrupted in the last two minutes",
 );
 
-/// The backups that a core serves.
 #[derive(Default)]
 pub(crate) struct Backups {
     /// The sessions, by group and backup ID.
@@ -93,7 +92,7 @@ impl Backups {
                 session.had_image_dropped && now.since(session.last_read_at) < IDLE_TIMEOUT;
             costs.push(Cost {
                 group,
-                holder: ImageUse::Backup(backup),
+                used_for: ImageUse::Backup(backup),
                 bytes,
                 bytes_max,
                 is_pinned,
@@ -108,8 +107,8 @@ impl Backups {
         origin: Origin,
         request: BackupRequest,
     ) {
-        let BackupRequest { request, group, backup, step } = request;
-        let (waiting, key) = (Waiter { origin, request }, (group, backup));
+        let BackupRequest { request, group, backup_id, step } = request;
+        let (waiting, key) = (Waiter { origin, request }, (group, backup_id));
         self.deadline = Some(now);
         let mut session = self.sessions.get_mut(&key);
         if let Some(session) = &mut session {
@@ -119,21 +118,21 @@ impl Backups {
             }
         }
         let result = match (step, session) {
-            (BackupStep::PinSnapshot { pause }, _) => {
-                match self.queue_pin_request(host, now, key, pause, waiting) {
+            (BackupStep::PinSnapshot { proposal_pause }, _) => {
+                match self.queue_pin_request(host, now, key, proposal_pause, waiting) {
                     Ok(()) => return,
                     Err(refusal) => Err(refusal),
                 }
             }
-            (_, None) => Err(NO_IMAGE),
-            (BackupStep::Resume { keep }, Some(session)) => {
+            (_, None) => Err(NO_IMAGE_REFUSAL),
+            (BackupStep::Resume { keep_index }, Some(session)) => {
                 session.paused_until = None;
-                session.images.resolve_pinned(keep, &mut host.core.garbage);
+                session.images.resolve_pinned(keep_index, &mut host.core.garbage);
                 Ok(Vec::new())
             }
-            (BackupStep::Fetch(_), _) if host.core.outbox.is_full() => Err(BUSY),
+            (BackupStep::Fetch(_), _) if host.core.outbox.is_full() => Err(OVERLOADED_REFUSAL),
             (BackupStep::Fetch(fetch), Some(session)) => {
-                session.images.fetch(&fetch).map(|fetched| fetched.encode()).ok_or(NO_IMAGE)
+                session.images.fetch(&fetch).map(|fetched| fetched.encode()).ok_or(NO_IMAGE_REFUSAL)
             }
             (BackupStep::KeepSnapshots { count }, Some(session)) => {
                 session.images.keep_newest(count.into(), &mut host.core.garbage);
@@ -151,7 +150,7 @@ impl Backups {
         pause: Micros,
         waiting: Waiter,
     ) -> Result<(), Refusal> {
-        host.client_replica_index(group).ok_or(NO_REPLICA)?;
+        host.client_replica_index(group).ok_or(NO_REPLICA_REFUSAL)?;
         let Backups { sessions, pending_pins, .. } = self;
         let others = sessions.iter().filter(|&(other, _)| other.0 == group && *other != key);
         if others.count() >= BACKUPS_MAX {
@@ -191,8 +190,8 @@ impl Backups {
             return;
         }
         for (key @ (group, _), waiting) in std::mem::take(&mut self.pending_pins) {
-            let Some(i) = host.position(group) else {
-                answer_backup(host, waiting, group, Err(NO_REPLICA));
+            let Some(i) = host.index_of(group) else {
+                answer_backup(host, waiting, group, Err(NO_REPLICA_REFUSAL));
                 continue;
             };
             let replica = &host.replicas[i];
@@ -234,7 +233,7 @@ fn answer_backup(
     group: GroupId,
     result: Result<Vec<u8>, Refusal>,
 ) {
-    let context = Context { group, epoch: host.core.map.epoch, leader: host.leader_of(group) };
+    let context = Header { group, epoch: host.core.map.epoch, leader: host.leader_of(group) };
     let number = i64::from(host.core.has_image_pressure());
     host.core.outbox.answer(waiting, result.map(|value| (number, value)), context);
 }
@@ -242,7 +241,7 @@ fn answer_backup(
 impl Replica {
     /// Whether this replica leads and has unapplied entries, which would soon outdate a backup image taken now.
     fn has_unapplied_proposals(&self) -> bool {
-        self.is_leader() && self.log_applied().0 < self.raft.last_index()
+        self.is_leader() && self.last_applied_in_log().0 < self.raft.last_index()
     }
 
     fn describe_image(&self, is_paused: bool) -> PinInfo {

@@ -44,7 +44,7 @@ impl Invalidations {
         if replica.lanes.is_stateless() {
             return;
         }
-        let is_told = replica.receives_all(host.core.config.node)
+        let is_told = replica.receives_all_entries(host.core.config.node)
             && host.merges.all_lanes_receive(&replica.lanes, replica.group);
         if replica.machine.track_changes() {
             changes.push(Change::Any);

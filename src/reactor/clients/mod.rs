@@ -27,7 +27,6 @@ impl Invalidations {
         self.pending.is_some()
     }
 
-    /// Moves the pending invalidations to `effects`.
     pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
         if let Some(noted) = &mut self.pending {
             effects.invalidations.append(noted);

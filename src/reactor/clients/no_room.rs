@@ -21,7 +21,6 @@ use crate::state::movement::state::{NO_GROUP, runs_of};
 const FULL_DISK_GRACE: Micros = Micros::from_secs(2);
 
 impl Replica {
-    /// Rejects all queued commands with `DiskFull`.
     pub(super) fn reject_for_full_disk(&mut self, core: &mut Core) {
         while let Some(proposal) = self.requests.queue.pop() {
             let frames =

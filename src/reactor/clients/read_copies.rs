@@ -22,13 +22,13 @@ pub(crate) fn track_read_copies(host: &mut Host, now: Time, i: usize) {
 #[inline]
 pub(crate) fn expire_read_copies(host: &mut Host, now: Time) {
     if host.core.read_copies.sweep_at.take_if(|at| *at <= now).is_some() {
-        sweep(host, now);
+        sweep_read_copies(host, now);
     }
 }
 
-fn sweep(host: &mut Host, now: Time) {
+fn sweep_read_copies(host: &mut Host, now: Time) {
     for group in host.core.read_copies.groups.keys().copied().collect::<Vec<_>>() {
-        let Some(i) = host.position(group) else {
+        let Some(i) = host.index_of(group) else {
             host.core.read_copies.groups.remove(&group);
             continue;
         };

@@ -7,8 +7,8 @@ use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, NodeId, Sequence, 
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
-    BY_SLOT, FOLLOWS, Operation, OperationKind, Outcome, Request, RequestBuilder, is_local,
-    parse_request, route,
+    BY_SLOT, ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder, is_local,
+    parse_request, peek_route,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
@@ -23,7 +23,7 @@ use crate::messages::whereabouts::GroupLocation;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::clients::Outbox;
-use crate::state::clients::answers::Context;
+use crate::state::clients::answers::Header;
 use crate::state::clients::queue::payload_of;
 use crate::state::clients::waits::SUSPEND_SESSION;
 
@@ -44,9 +44,10 @@ pub(crate) fn route_client_frame(
             .map(|request| backups.handle_request(host, now, origin, request)),
         // The node's own gateway has built the frame, and has checked its commands.
         _ if is_local(connection) => {
-            route(&frame).map(|to| route_request(host, now, origin, to, &frame))
+            peek_route(&frame).map(|to| route_request(host, now, origin, to, &frame))
         }
-        _ => parse_request(&frame).map(|it| route_request(host, now, origin, it.route(), &frame)),
+        _ => parse_request(&frame)
+            .map(|it| route_request(host, now, origin, it.id_and_group(), &frame)),
     };
     if let Err(error) = routed {
         host.core.outbox.replies.close(connection, error.to_string());
@@ -62,7 +63,7 @@ pub(crate) fn route_forwarded_frame(
     bytes: AlignedBuf,
 ) {
     let frame = frame::scan_trusted(&bytes).expect("it was a frame when it left");
-    let (request, group) = route(&frame).expect("it was a request when it left");
+    let (request, group) = peek_route(&frame).expect("it was a request when it left");
     let waiting = Waiter { origin: Origin { core: Some(core), connection }, request };
     if frame.kind == FrameKind::Read {
         route_read(host, now, waiting, group, &frame);
@@ -99,7 +100,7 @@ fn exceeds_memory(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
 /// (allowance), each command is instead checked when it is applied.
 fn checks_memory_on_arrival(host: &Host, group: GroupId) -> bool {
     let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
-    !host.position(group).is_some_and(has_allowances)
+    !host.index_of(group).is_some_and(has_allowances)
         || is_planted(PlantedBug::FullMemoryRefusesFrames)
 }
 
@@ -153,7 +154,7 @@ fn admit_write(
     } else if crowded || replica.requests.queue.is_full(length) || is_too_new(replica, frame) {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
-        host.core.batcher.add(now, host.core.config.wall(now), waiting.origin, length);
+        host.core.batcher.add(now, host.core.config.clock(now), waiting.origin, length);
         return Some(i);
     }
     None
@@ -169,7 +170,7 @@ fn is_too_new(replica: &Replica, frame: &Frame<'_>) -> bool {
     }
     let is_new = |it: Operation<'_>| {
         let names_script = it.kind == OperationKind::Call && sources::split(it.value).is_some();
-        it.flags & FOLLOWS != 0 || names_script && !version.rules().keeps_scripts()
+        it.flags & ORDERED != 0 || names_script && !version.rules().keeps_scripts()
     };
     match parse_request(frame) {
         Ok(Request::Write(batch)) => batch.operations().any(is_new),
@@ -207,7 +208,7 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     }
     replica.requests.reads.push(waiting, frame.bytes);
     if host.core.config.lease.is_none() {
-        host.core.batcher.add(now, host.core.config.wall(now), waiting.origin, frame.bytes.len());
+        host.core.batcher.add(now, host.core.config.clock(now), waiting.origin, frame.bytes.len());
     }
     host.update_usage(i);
 }
@@ -223,14 +224,14 @@ fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Fra
     if is_here && home != config.core && waiting.origin.core.is_none() {
         let connection = waiting.origin.connection;
         if frame.kind == FrameKind::Write && !is_local(connection) {
-            core.outbox.answers.blocked_clients.note_relayed(connection, home);
+            core.outbox.answers.blocked_clients.record_forwarded(connection, home);
         }
         let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
         core.core_sends.push(CoreSend { to: home, message });
         return;
     }
     let leader = known.map(|known| known.leader);
-    let context = Context { group, epoch: core.map.epoch, leader };
+    let context = Header { group, epoch: core.map.epoch, leader };
     let Outbox { answers, replies } = &mut core.outbox;
     answers.refuse(waiting, Outcome::WrongGroup, None, context, replies);
 }
@@ -238,10 +239,10 @@ fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Fra
 /// Rejects a frame as `Overloaded`, because the queue to its group's core is full.
 pub(crate) fn reject_unforwarded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
     let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
-    let (request, group) = route(&frame).expect("it was a request when it left");
+    let (request, group) = peek_route(&frame).expect("it was a request when it left");
     let waiting = Waiter { origin: Origin { core: None, connection }, request };
     let leader = core.known_leader(group);
-    let context = Context { group, epoch: core.map.epoch, leader };
+    let context = Header { group, epoch: core.map.epoch, leader };
     let Outbox { answers, replies } = &mut core.outbox;
     answers.refuse(waiting, Outcome::Overloaded, None, context, replies);
 }
@@ -321,7 +322,7 @@ pub(crate) fn handle_client_closed(
     connection: ConnectionId,
 ) {
     if core.is_none() {
-        for to in host.core.outbox.answers.blocked_clients.take_relayed(connection) {
+        for to in host.core.outbox.answers.blocked_clients.take_forwarded(connection) {
             host.core
                 .core_sends
                 .push(CoreSend { to, message: CoreMessage::ClientClosed { connection } });

@@ -29,14 +29,13 @@ use super::Host;
 use crate::state::memory::MemoryUsage;
 
 impl Host {
-    /// Updates the core's memory totals with the current usage of the replica at `i`.
     pub(crate) fn update_usage(&mut self, i: usize) {
         self.replicas[i].update_usage(&mut self.core);
     }
 
-    /// Whether the node's states exceed its memory limit.
+    /// Whether the node's state machines exceed its memory limit.
     pub(crate) const fn is_memory_full(&self) -> bool {
-        self.core.node_bytes() > self.core.config.memory_max
+        self.core.node_usage() > self.core.config.memory_max
     }
 
     /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.
@@ -48,15 +47,15 @@ impl Host {
     pub(crate) fn in_flight_bytes(&self) -> u64 {
         let held = &self.core.usage;
         // Saturate, because `applied_bytes` still includes entries that a log reset has dropped.
-        let unapplied = held.entries.saturating_sub(self.core.retention.applied_bytes());
-        held.commands + held.reads + unapplied + self.core.inbox_bytes as u64
+        let unapplied = held.entry_bytes.saturating_sub(self.core.retention.applied_bytes());
+        held.command_bytes + held.read_bytes + unapplied + self.core.inbox_bytes as u64
     }
 
     /// Asserts that the core's totals equal what its replicas hold.
     pub(crate) fn check_usage(&self) {
         let mut total = MemoryUsage::default();
         for replica in &self.replicas {
-            total.replace(MemoryUsage::default(), replica.counted);
+            total.replace(MemoryUsage::default(), replica.last_usage);
         }
         assert_eq!(self.core.usage, total, "what replicas hold is counted as it changes");
         let state: u64 = self.replicas.iter().map(|replica| replica.machine.bytes()).sum();

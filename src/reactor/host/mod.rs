@@ -25,7 +25,7 @@ pub(crate) struct Host {
     /// Each group's index in `replicas`, including groups whose replica was removed.
     pub replica_indices: Map<GroupId, usize>,
     /// The positions of the replicas to process at the end of the event-loop turn: `replicas[i].touched`.
-    pub touched: Vec<usize>,
+    pub touched_replicas: Vec<usize>,
     /// Replicas whose commands wait for the log to accept a write, in the order they came.
     pub proposal_queue: Vec<usize>,
     /// When each replica wants a tick.
@@ -42,7 +42,7 @@ impl Host {
             core,
             replicas: Vec::with_capacity(replicas.len()),
             replica_indices: Map::default(),
-            touched: Vec::new(),
+            touched_replicas: Vec::new(),
             proposal_queue: Vec::new(),
             timers: Timers::default(),
             reads_timers: Timers::default(),
@@ -54,7 +54,6 @@ impl Host {
         host
     }
 
-    /// Adds a replica to the tables.
     pub(crate) fn add(&mut self, replica: Replica) -> usize {
         let (i, group) = (self.replicas.len(), replica.group);
         self.timers.insert(replica.timer, i);
@@ -68,17 +67,16 @@ impl Host {
         i
     }
 
-    /// The position of the replica of `group` in the tables, if it is here.
-    pub(crate) fn position(&self, group: GroupId) -> Option<usize> {
+    pub(crate) fn index_of(&self, group: GroupId) -> Option<usize> {
         self.replica_indices.get(&group).copied().filter(|&i| self.replicas[i].is_hosted())
     }
 
     /// Schedules the replica at `i` for processing at the end of the event-loop turn, and returns it.
     pub(crate) fn touch(&mut self, i: usize) -> &mut Replica {
         let replica = &mut self.replicas[i];
-        if !replica.touched {
-            replica.touched = true;
-            self.touched.push(i);
+        if !replica.needs_processing {
+            replica.needs_processing = true;
+            self.touched_replicas.push(i);
         }
         replica
     }
@@ -119,12 +117,12 @@ impl Host {
 
     /// Returns the position of `group`'s replica if clients may address it, which excludes group 0 and secondary lanes.
     pub(crate) fn client_replica_index(&self, group: GroupId) -> Option<usize> {
-        self.position(group).filter(|_| group != META && group.lane() == 0)
+        self.index_of(group).filter(|_| group != META && group.lane() == 0)
     }
 
     /// The leader of `group`, as far as is known here; `None` while the replica here knows none.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        match self.position(group) {
+        match self.index_of(group) {
             Some(i) => self.replicas[i].raft.leader(),
             None => self.core.directory.find(group).map(|known| known.leader),
         }
@@ -139,7 +137,6 @@ impl Host {
         here.or_else(|| self.leader_of(group))
     }
 
-    /// The log time of the replica at `i`: see [`Replica::log_time`].
     pub(crate) fn log_time(&mut self, i: usize, now: Time) -> WallTime {
         self.replicas[i].log_time(&self.core, now)
     }

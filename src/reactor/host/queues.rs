@@ -9,7 +9,7 @@ use sunstar_wire::movement::Order;
 
 use super::Host;
 use crate::core::Core;
-use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::admin::{GroupError, GroupRefusal, refusal};
 use crate::messages::requests::Proposal;
 use crate::replica::Replica;
 use crate::state::clients::queue::Queue;
@@ -46,7 +46,7 @@ impl Host {
     ) -> Result<(Term, Index), GroupRefusal> {
         if self.core.persistence.is_full() {
             let message = "the disk of the group's leader is full".to_owned();
-            return Err(refusal(GroupReason::NoRoom, message));
+            return Err(refusal(GroupError::NoRoom, message));
         }
         let mut payload = Vec::new();
         order.encode(&mut payload);
@@ -55,7 +55,7 @@ impl Host {
         let payload = Bytes::copy_of(&payload);
         replica.raft.propose(now, wall, payload, &mut replica.output).map_err(|error| {
             let message = format!("the group takes nothing now: {error}");
-            refusal(GroupReason::NoLeader, message)
+            refusal(GroupError::NoLeader, message)
         })
     }
 
@@ -81,7 +81,7 @@ impl Host {
 impl Replica {
     /// Whether any control entry is queued, or proposed but not yet applied.
     pub(crate) fn has_control_in_flight(&self) -> bool {
-        !self.control_queue.is_empty() || self.last_control_index > self.log_applied().0
+        !self.control_queue.is_empty() || self.last_control_index > self.last_applied_in_log().0
     }
 
     /// Proposes the queued control commands. They never share an entry with client commands.

@@ -21,7 +21,6 @@ impl Timers {
         self.0.first().map(|(at, _)| *at)
     }
 
-    /// Removes and returns a replica whose deadline has passed.
     pub(crate) fn pop_expired(&mut self, now: Time) -> Option<usize> {
         if self.next()? <= now { self.0.pop_first().map(|(_, replica)| replica) } else { None }
     }

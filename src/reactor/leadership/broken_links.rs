@@ -37,7 +37,7 @@ impl Replica {
         };
         let connectivity = Connectivity { voters: &self.raft.configuration().voters, missed_by };
         let may_lead = |node| {
-            !self.agreement.has_diverged(node)
+            !self.divergence.has_diverged(node)
                 && missed_by(node).is_some_and(|its| !its.contains(&own))
                 && self.raft.successor(|it| it == node).is_some()
         };

@@ -8,7 +8,7 @@ use super::broken_links::report_broken_links;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::state::leadership::review_interval;
+use crate::state::leadership::leader_check_interval;
 
 /// For how many election timeouts the leader and the preferred node must have been stable before leadership returns to
 /// that node. This keeps leadership away from a flapping node.
@@ -29,7 +29,7 @@ impl Handovers {
     pub(crate) fn hand_over_all(&mut self, host: &mut Host, now: Time) {
         if !self.is_stopping {
             self.is_stopping = true;
-            self.review_soon(&host.core, now);
+            self.schedule_leader_check(&host.core, now);
             for i in 0..host.replicas.len() {
                 host.touch(i);
                 host.replicas[i].hand_over(&host.core, now);
@@ -37,46 +37,44 @@ impl Handovers {
         }
     }
 
-    /// When a review is due: hands over the groups that ought to be led elsewhere, and ends
-    /// timed-out waits for a leader.
-    pub(crate) fn review_if_due(&mut self, host: &mut Host, now: Time) {
-        if now < self.review_at {
+    /// When a check is due: hands over the groups that ought to be led elsewhere, and ends timed-out waits for a leader.
+    pub(crate) fn check_leaders_if_due(&mut self, host: &mut Host, now: Time) {
+        if now < self.next_check_at {
             return;
         }
         let again = report_broken_links(host, now)
             || self.is_stopping
-            || host.replicas.iter().any(|it| it.needs_leader_review(&host.core));
-        self.review_at = Time(u64::MAX);
+            || host.replicas.iter().any(|it| it.needs_leader_check(&host.core));
+        self.next_check_at = Time(u64::MAX);
         if again {
-            self.review_soon(&host.core, now);
+            self.schedule_leader_check(&host.core, now);
         }
         for i in 0..host.replicas.len() {
             let replica = &mut host.replicas[i];
             if replica.leadership.expire_wait(now) {
                 host.touch(i);
             } else if replica.is_leader() && replica.raft.transfer_target().is_none() {
-                self.review_replica(host, i, now);
+                self.maybe_hand_over(host, i, now);
             }
         }
     }
 
-    /// Schedules a review of leadership. None is scheduled while all leaders are in place, so that
-    /// an idle core sleeps.
-    pub(crate) fn review_soon(&mut self, core: &Core, now: Time) {
-        let at = now + review_interval(core.config.election_timeout);
-        self.review_at = self.review_at.min(at);
+    /// Schedules a check for leadership transfers. None runs while all leaders are in place, so an idle core sleeps.
+    pub(crate) fn schedule_leader_check(&mut self, core: &Core, now: Time) {
+        let at = now + leader_check_interval(core.config.election_timeout);
+        self.next_check_at = self.next_check_at.min(at);
     }
 
-    /// Triggers a leadership review when the disk stalls. Reviews continue while the core is unfit to lead.
+    /// Schedules a check for leadership transfers when the disk stalls. Checks repeat while the core is unfit to lead.
     pub(crate) fn watch_disk(&mut self, core: &mut Core, now: Time) {
         if core.disk_stall.observe(now, core.persistence.log(), core.config.election_timeout) {
             tracing::warn!(core = %core.config.core, "a log write takes longer than the election timeout");
-            self.review_at = now;
+            self.next_check_at = now;
         }
     }
 
     /// Hands over the leadership of the replica at `i`, if it ought to be elsewhere.
-    fn review_replica(&self, host: &mut Host, i: usize, now: Time) {
+    fn maybe_hand_over(&self, host: &mut Host, i: usize, now: Time) {
         let (node, group) = (host.core.config.node, host.replicas[i].group);
         let preferred = host.core.map.group(group).map(|info| info.preferred_leader);
         if self.is_stopping {
@@ -118,14 +116,14 @@ impl Handovers {
 }
 
 impl Replica {
-    /// Whether the replica needs another review: requests wait for a leader, or it leads although
-    /// a better leader is up or the disk here is full.
-    pub(crate) fn needs_leader_review(&self, core: &Core) -> bool {
+    /// Whether the replica needs another leadership check: requests wait for a leader, or it leads although a better
+    /// leader is up or the disk here is full.
+    pub(crate) fn needs_leader_check(&self, core: &Core) -> bool {
         self.awaits_leader()
             || self.is_leader() && (core.persistence.is_full() || self.has_better_leader(core))
     }
 
-    /// Whether a possible target of `transfer_to_preferred` is up. A node that comes up triggers a review, so the core
+    /// Whether a possible target of `transfer_to_preferred` is up. A node that comes up triggers a check, so the core
     /// need not poll for a node that is down.
     fn has_better_leader(&self, core: &Core) -> bool {
         let (own, preferred) = (core.config.node, self.raft.config().preferred_leader);
@@ -141,7 +139,7 @@ impl Replica {
         if !self.is_leader() || self.leadership.shutdown_transfers >= SHUTDOWN_TRANSFERS_MAX {
             return;
         }
-        let may = |node| core.peers.is_up(node) && !self.agreement.has_diverged(node);
+        let may = |node| core.peers.is_up(node) && !self.divergence.has_diverged(node);
         // A quarantined leader waits for a small lag, because a timed-out transfer ends its term and stops replication.
         let is_near = |node: &NodeId| {
             !self.is_quarantined()
@@ -175,19 +173,19 @@ impl Replica {
         // A stalled replica cannot persist a vote. If the other voters are no majority, keep leading to serve reads.
         let voters = &self.raft.configuration().voters;
         let can_elect = voters.iter().filter(|&&node| is_fit(node)).count() > voters.len() / 2;
-        self.raft.successor(|node| can_elect && is_fit(node) && !self.agreement.has_diverged(node))
+        self.raft.successor(|node| can_elect && is_fit(node) && !self.divergence.has_diverged(node))
     }
 
     /// Once leadership is stable, transfers it to `preferred` if that node is ready, or else into the leader zone.
     fn transfer_to_preferred(&mut self, core: &Core, preferred: NodeId, now: Time) {
         let timeout = core.config.election_timeout;
         let steady = Micros(timeout.0 * STABLE_AFTER_TIMEOUTS);
-        if !self.leadership.may_retry(now) || !self.leadership.is_steady(now, steady) {
+        if !self.leadership.may_retry(now) || !self.leadership.has_led_for(now, steady) {
             return;
         }
         let is_ready = |node| {
             self.raft.configuration().is_incoming(node)
-                && !self.agreement.has_diverged(node)
+                && !self.divergence.has_diverged(node)
                 && !self.leadership.broken_links.is_unfit_to_lead(node, timeout, now)
                 && self.raft.lag(node).is_some_and(|lag| lag <= TARGET_LAG_ENTRIES_MAX)
                 && core.peers.up_since(node).is_some_and(|since| now.since(since) >= steady)
@@ -232,10 +230,10 @@ impl Replica {
         if !self.leadership.may_retry(now) {
             return;
         }
-        let declined = |node| self.leadership.has_asked(node);
+        let declined = |node| self.leadership.has_asked_to_lead(node);
         let successor = self.raft.successor(|node| core.peers.is_up(node) && !declined(node));
         if let Some(successor) = successor {
-            self.leadership.mark_asked(successor);
+            self.leadership.mark_asked_to_lead(successor);
             self.transfer_leadership(successor, now);
         } else {
             let pause = Micros(core.config.election_timeout.0 * RETRY_PAUSE_TIMEOUTS);

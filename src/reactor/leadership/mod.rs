@@ -24,18 +24,18 @@ use sunstar_base::Time;
 
 /// Schedules the core's checks of whether any leadership should be transferred.
 pub(crate) struct Handovers {
-    /// When leadership is next reviewed; `u64::MAX` while no transfer is needed.
-    review_at: Time,
+    /// When to next check whether any leadership should be transferred; `u64::MAX` while no transfer is needed.
+    next_check_at: Time,
     /// Whether the node is about to stop, so that it must lead no group.
     is_stopping: bool,
 }
 
 impl Handovers {
     pub(crate) fn new(now: Time) -> Self {
-        Self { review_at: now, is_stopping: false }
+        Self { next_check_at: now, is_stopping: false }
     }
 
     pub(crate) fn deadline(&self) -> Time {
-        self.review_at
+        self.next_check_at
     }
 }

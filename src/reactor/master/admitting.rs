@@ -11,21 +11,19 @@ use sunstar_wire::movement::Order;
 
 use super::Placement;
 use super::checks::PlacementChecks;
-use super::leader::{QueuedRequest, Request, view_of};
+use super::leader::{QueuedRequest, Request, build_supervisor_view};
 use crate::admin::Administration;
 use crate::convert::map::encode_command_by;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::admin::{GroupError, GroupRefusal, refusal};
 use crate::messages::master::{PlacementOperation, refused_by_master};
 
-/// How often the first request in the queue is reviewed.
-const REVIEW_INTERVAL: Micros = Micros::from_millis(20);
+const QUEUE_CHECK_INTERVAL: Micros = Micros::from_millis(20);
 
 /// The longest that a request waits in the queue. Its sender gives up after ten seconds.
 const QUEUE_WAIT_MAX: Micros = Micros::from_secs(8);
 
-/// The most requests in the queue.
 const QUEUE_LENGTH_MAX: usize = 64;
 
 /// The decision on the first request in the queue.
@@ -81,7 +79,7 @@ impl Placement {
         Ok(())
     }
 
-    /// Proposes or rejects the first queued request, if its review is due.
+    /// Proposes or rejects the first queued admin request, if its admission check is due.
     pub(crate) fn admit_waiting(
         &mut self,
         host: &mut Host,
@@ -93,10 +91,10 @@ impl Placement {
         }
         let Some(mut first) = self.admission_queue.pop_front() else { return };
         let (asker, leader) =
-            (first.request.caller, host.position(META).filter(|&i| host.replicas[i].may_decide()));
+            (first.request.caller, host.index_of(META).filter(|&i| host.replicas[i].may_decide()));
         let deposed = || {
             refusal(
-                GroupReason::NoLeader,
+                GroupError::NoLeader,
                 "another node took over; nothing was done here".to_owned(),
             )
         };
@@ -120,7 +118,7 @@ impl Placement {
         if let Err(refusal) = begun {
             administration.answer_placement(&mut host.core, asker, Err(refusal));
         }
-        self.admit_at = (!self.admission_queue.is_empty()).then_some(now + REVIEW_INTERVAL);
+        self.admit_at = (!self.admission_queue.is_empty()).then_some(now + QUEUE_CHECK_INTERVAL);
     }
 
     fn decide_admission(
@@ -155,7 +153,7 @@ impl Placement {
             memory,
         };
         let settled = &self.leader.converged_groups(map);
-        let seat = view_of(host, i, master, settled);
+        let seat = build_supervisor_view(host, i, master, settled);
         match self.leader.supervisor.admit(now, seat, &down, &request) {
             Verdict::Admitted(command) => {
                 Ok(Admission::Admitted(Some(command).filter(|_| !is_question)))
@@ -199,7 +197,7 @@ impl Placement {
     ) -> Result<(), GroupRefusal> {
         let bytes = command.map(|it| encode_command_by(&it, author)).unwrap_or_default();
         let (term, index) = host.propose_control(now, i, &Order::Govern { command: &bytes })?;
-        self.leader.proposed.push(term, index, request);
+        self.leader.proposed_requests.push(term, index, request);
         Ok(())
     }
 }
@@ -226,7 +224,7 @@ fn hypothetical_command(master: &Master, operation: &PlacementOperation) -> Opti
 
 fn busy_refusal() -> GroupRefusal {
     refusal(
-        GroupReason::NotReady,
+        GroupError::NotReady,
         "what was asked of the shard master before is not done yet".to_owned(),
     )
 }
@@ -235,5 +233,5 @@ fn objection_to_refusal(objection: &Violation, version: ClusterVersion) -> Group
     let upgrade = "finish the upgrade, after which the cluster can choose other nodes; or ";
     let first = if version.rules().amends_placements() { "" } else { upgrade };
     let remedy = format!("{first}{}; --force overrules this check", objection.remedy());
-    GroupRefusal { remedy, ..refusal(GroupReason::Refused, objection.to_string()) }
+    GroupRefusal { remedy, ..refusal(GroupError::Refused, objection.to_string()) }
 }

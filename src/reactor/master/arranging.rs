@@ -9,7 +9,7 @@ use sunstar_placement::{Command, FIRST_EPOCH, Forecast, Layout, META, NodeLoad, 
 use sunstar_wire::movement::Order;
 
 use super::Placement;
-use super::leader::view_of;
+use super::leader::build_supervisor_view;
 use super::versions::common_version;
 use crate::convert::map::encode_command;
 use crate::core::Core;
@@ -17,38 +17,38 @@ use crate::host::Host;
 
 impl Placement {
     /// Requests that the slots start out in few groups if this node bootstraps the shard master
-    /// (`Input::GatherSlotsAtBootstrap`).
-    pub(crate) const fn gather_slots_at_bootstrap(&mut self) {
-        self.gathers_slots = true;
+    /// (`Input::ConcentrateSlotsAtBootstrap`).
+    pub(crate) const fn concentrate_slots_at_bootstrap(&mut self) {
+        self.concentrates_slots = true;
     }
 
     /// Returns the map with which this node bootstraps the shard master.
     pub(super) fn bootstrap_map(&self, core: &Core) -> ShardMap {
         let mut map = ShardMap::clone(&core.map);
-        if self.would_gather(core) {
+        if self.would_pack(core) {
             map.layout = Layout::New;
         }
         map
     }
 
-    fn would_gather(&self, core: &Core) -> bool {
-        let knows = core.peers.versions.knows;
+    fn would_pack(&self, core: &Core) -> bool {
+        let knows = core.peers.versions.newest;
         // A single-group cluster also gets the gathered layout, so that its slots stay together when nodes join.
         let changes = knows.rules().gathers_in_one_group() && core.map.has_initial_owners()
             || Layout::New.owners_after(&core.map).is_some();
-        self.gathers_slots && knows.rules().has_layouts() && changes
+        self.concentrates_slots && knows.rules().has_layouts() && changes
     }
 
     /// Whether the first map is about to be replaced by one that concentrates the slots in few groups.
-    pub(crate) fn awaits_slot_gathering(&self, host: &Host) -> bool {
+    pub(crate) fn awaits_slot_concentration(&self, host: &Host) -> bool {
         let core = &host.core;
         if core.map.epoch > FIRST_EPOCH || !common_version(core, &core.map).rules().has_layouts() {
             return false;
         }
-        let state = host.position(META).map(|i| &host.replicas[i].shard_master);
+        let state = host.index_of(META).map(|i| &host.replicas[i].shard_master);
         match state.and_then(|state| Some((state, state.master.as_ref()?))) {
-            Some((state, master)) => state.should_gather || master.latest().layout == Layout::New,
-            None => core.cluster_version() == ClusterVersion::FIRST && self.would_gather(core),
+            Some((state, master)) => state.should_pack || master.latest().layout == Layout::New,
+            None => core.cluster_version() == ClusterVersion::FIRST && self.would_pack(core),
         }
     }
 
@@ -65,7 +65,7 @@ impl Placement {
         let is_settled = self.leader.has_converged(master.latest());
         let planner = &mut self.leader.planner;
         planner.record_load(now, node, load);
-        let step = planner.review(now, master, is_settled);
+        let step = planner.next_layout(now, master, is_settled);
         let forecast = planner.forecast()?;
         if step.is_some_and(|layout| self.maybe_change_layout(host, now, i, layout)) {
             tracing::info!(%forecast, "the slots are spread over more groups");
@@ -74,9 +74,9 @@ impl Placement {
     }
 
     /// Concentrates the slots in few groups if that was requested at bootstrap, once the cluster version allows it.
-    pub(crate) fn gather_initial_slots(&self, host: &mut Host, now: Time) {
-        if let Some(i) = host.position(META)
-            && host.replicas[i].shard_master.should_gather
+    pub(crate) fn concentrate_initial_slots(&self, host: &mut Host, now: Time) {
+        if let Some(i) = host.index_of(META)
+            && host.replicas[i].shard_master.should_pack
             && self.maybe_change_layout(host, now, i, Layout::New)
         {
             tracing::info!("the slots of the new cluster are gathered until spreading pays");
@@ -88,9 +88,9 @@ impl Placement {
         let master = replica.shard_master.master.as_deref();
         let Some(master) = master.filter(|_| may_propose(host, i)) else { return false };
         let settled = &self.leader.converged_groups(master.latest());
-        let seat = view_of(host, i, master, settled);
-        match self.leader.supervisor.relayout(now, seat, layout) {
-            Ok(command) => maybe_propose(host, now, i, &command),
+        let seat = build_supervisor_view(host, i, master, settled);
+        match self.leader.supervisor.layout_command(now, seat, layout) {
+            Ok(command) => try_propose_command(host, now, i, &command),
             Err(objection) => {
                 tracing::warn!(%objection, "spreading the slots would pay, but they stay");
                 false
@@ -110,7 +110,7 @@ pub(super) fn may_propose(host: &Host, i: usize) -> bool {
 }
 
 /// Proposes an automatic shard master command, if that is allowed now. Returns whether it was proposed.
-pub(super) fn maybe_propose(host: &mut Host, now: Time, i: usize, command: &Command) -> bool {
+pub(super) fn try_propose_command(host: &mut Host, now: Time, i: usize, command: &Command) -> bool {
     if !may_propose(host, i) {
         return false;
     }

@@ -6,11 +6,11 @@ use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
 use sunstar_placement::{CatalogueChange, Command, GroupInfo, META, Master, Refusal, ShardMap};
 
 use crate::config::ReactorConfig;
-use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
-use crate::messages::master::{GroupProgress, PlacementOperation, command_of, refused_by_master};
+use crate::messages::admin::{GroupError, GroupRefusal, refusal};
+use crate::messages::master::{GroupProgress, PlacementOperation, refused_by_master, to_command};
 use crate::peers::Peers;
 use crate::replica::Replica;
-use crate::state::directory::Directory;
+use crate::state::directory::GroupDirectory;
 
 /// The state needed to check the preconditions of a placement operation.
 pub(super) struct PlacementChecks<'a> {
@@ -18,7 +18,7 @@ pub(super) struct PlacementChecks<'a> {
     pub replica: &'a Replica,
     pub config: &'a ReactorConfig,
     pub peers: &'a Peers,
-    pub directory: &'a Directory,
+    pub directory: &'a GroupDirectory,
     /// Each group's progress, as its leader last reported it.
     pub progress: &'a BTreeMap<GroupId, GroupProgress>,
     /// The groups that have neither slots nor a majority.
@@ -34,7 +34,7 @@ impl PlacementChecks<'_> {
         self.check_operation(operation)?;
         let master = self.replica.shard_master.master.as_ref().expect("checked above");
         let mut command =
-            command_of(operation, &incarnations(master.latest(), self.config, self.peers))?;
+            to_command(operation, &incarnations(master.latest(), self.config, self.peers))?;
         if !self.replica.machine.rules().has_policy() {
             command = command.map(adapt_to_old_version).transpose()?;
         }
@@ -46,7 +46,7 @@ impl PlacementChecks<'_> {
     fn check_operation(&self, operation: &PlacementOperation) -> Result<(), GroupRefusal> {
         let Some(master) = &self.replica.shard_master.master else {
             let message = "the shard master is not there yet".to_owned();
-            return Err(refusal(GroupReason::NotReady, message));
+            return Err(refusal(GroupError::NotReady, message));
         };
         let map = master.latest();
         match operation {
@@ -82,11 +82,11 @@ impl PlacementChecks<'_> {
         match change {
             CatalogueChange::Schedule(Some(schedule)) => catalogue
                 .check_not_nested(schedule)
-                .map_err(|cause| refusal(GroupReason::Invalid, cause)),
+                .map_err(|cause| refusal(GroupError::Invalid, cause)),
             CatalogueChange::Note(note) if note.node.is_some() && !is_guarded => {
                 self.check_log_applied()?;
                 catalogue
-                    .accepts(change)
+                    .accepts_change(change)
                     .then_some(())
                     .ok_or_else(|| refused_by_master(&Refusal::NoChange))
             }
@@ -100,7 +100,7 @@ impl PlacementChecks<'_> {
         }
         let message = "gathering and spreading need version 5 of the cluster".to_owned();
         let remedy = "finish the upgrade, or use `sunstar ctl move`".to_owned();
-        Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
+        Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) })
     }
 
     /// Checks that all nodes are up. The map does not record liveness, and would place replicas on nodes that are down.
@@ -113,7 +113,7 @@ impl PlacementChecks<'_> {
                     "the number of replicas changes only while all nodes are up, and {node} is not"
                 );
                 let remedy = "start it, or drain it".to_owned();
-                Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
+                Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) })
             },
         )
     }
@@ -126,7 +126,7 @@ impl PlacementChecks<'_> {
             return Ok(());
         }
         let message = "what was asked of the shard master before is not done yet".to_owned();
-        Err(refusal(GroupReason::NotReady, message))
+        Err(refusal(GroupError::NotReady, message))
     }
 
     /// Checks that a new group will have a majority up, whichever nodes it is placed on. Each of
@@ -138,7 +138,7 @@ impl PlacementChecks<'_> {
             usize::from(master.policy().replicas).min(others.len() + 1).saturating_sub(1) / 2;
         for node in others.into_iter().filter(|node| !self.peers.is_up(*node)) {
             if spared == 0 || self.peers.identity(node).is_none() {
-                return Err(refusal(GroupReason::NodeDown, format!("{node} cannot be reached")));
+                return Err(refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
             }
             spared -= 1;
         }
@@ -157,7 +157,7 @@ impl PlacementChecks<'_> {
                 return self.replica.raft.configuration().is_member(node);
             }
             !(skips_stranded && self.lost_groups.contains(&info.id.base()))
-                && may_host(self.directory, self.progress, info, node)
+                && may_be_member(self.directory, self.progress, info, node)
         };
         match map.all_groups().find(holds_up) {
             Some(info) if map.draining.contains(&node) => {
@@ -165,7 +165,7 @@ impl PlacementChecks<'_> {
                 let remedy = "wait until others hold it: `sunstar ctl decommission` does";
                 Err(GroupRefusal {
                     remedy: remedy.to_owned(),
-                    ..refusal(GroupReason::UnderWay, message)
+                    ..refusal(GroupError::UnderWay, message)
                 })
             }
             _ => Ok(()),
@@ -195,7 +195,7 @@ impl PlacementChecks<'_> {
             info.id
         );
         let remedy = "wait until it catches up, or finish the upgrade to version 2 of the cluster";
-        Err(GroupRefusal { remedy: remedy.to_owned(), ..refusal(GroupReason::UnderWay, message) })
+        Err(GroupRefusal { remedy: remedy.to_owned(), ..refusal(GroupError::UnderWay, message) })
     }
 
     /// Checks that a leaving group has moved out all its slots, and that no other group must query it about a frozen slot.
@@ -214,7 +214,7 @@ impl PlacementChecks<'_> {
                 "wait until its slots are elsewhere: `sunstar ctl groups --watch` shows it";
             return Err(GroupRefusal {
                 remedy: remedy.to_owned(),
-                ..refusal(GroupReason::UnderWay, message)
+                ..refusal(GroupError::UnderWay, message)
             });
         }
         Ok(())
@@ -222,8 +222,8 @@ impl PlacementChecks<'_> {
 }
 
 /// Whether `node` is a member of a data group, or may still be one according to the group's last report.
-pub(super) fn may_host(
-    directory: &Directory,
+pub(super) fn may_be_member(
+    directory: &GroupDirectory,
     progress: &BTreeMap<GroupId, GroupProgress>,
     info: &GroupInfo,
     node: NodeId,
@@ -242,7 +242,7 @@ fn adapt_to_old_version(command: Command) -> Result<Command, GroupRefusal> {
         command if command.needs_version_5() => {
             let message = "this needs version 5 of the cluster".to_owned();
             let remedy = "finish the upgrade of all nodes".to_owned();
-            Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
+            Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) })
         }
         command => Ok(command),
     }

@@ -25,7 +25,7 @@ const CHANGE_AUTHORS_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct MasterLeader {
     /// The requests that were proposed here and are not applied yet.
-    pub(super) proposed: PendingProposals<Request>,
+    pub(super) proposed_requests: PendingProposals<Request>,
     /// Each group's progress, as its leader last reported it. Cleared when group 0's leader changes.
     pub(super) progress: BTreeMap<GroupId, GroupProgress>,
     /// For each node: the epoch of the last map sent, the send time, and the number of resends. Cleared on a leader
@@ -48,21 +48,19 @@ pub(super) struct MasterLeader {
     /// Plans repairs and balancing from the nodes' status reports. Reset on a leader change.
     pub(super) supervisor: Supervisor,
     /// The idle groups that seem to lack a majority, and since when. Cleared on a leader change.
-    pub(super) suspects: BTreeMap<GroupId, Time>,
+    pub(super) quorumless_since: BTreeMap<GroupId, Time>,
     /// When the idle groups are next checked for a lost majority; `None` while no check is needed.
-    pub(super) idle_review_at: Option<Time>,
+    pub(super) idle_check_at: Option<Time>,
     /// The authors and times of manual group changes, oldest first. Cleared on a leader change.
     change_authors: VecDeque<(GroupId, String, Time)>,
 }
 
-/// A request in group 0's log.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) caller: Caller,
     pub(super) operation: PlacementOperation,
 }
 
-/// A request that has yet to be admitted.
 #[derive(Debug)]
 pub(super) struct QueuedRequest {
     pub(super) request: Request,
@@ -86,7 +84,7 @@ impl MasterLeader {
         self.change_authors.clear();
         (self.planner, self.supervisor) = Default::default();
         (self.reconciler, self.reconcile_at) = (None, None);
-        (self.suspects, self.idle_review_at) = Default::default();
+        (self.quorumless_since, self.idle_check_at) = Default::default();
         self.term = leads;
         leads.is_some()
     }
@@ -132,7 +130,6 @@ impl MasterLeader {
         nodes
     }
 
-    /// Records that the map of `epoch` was sent to a node.
     pub(super) fn record_map_sent(&mut self, node: NodeId, epoch: u64, now: Time) {
         let before = self.sent_maps.get(&node).filter(|it| it.0 == epoch);
         self.sent_maps.insert(node, (epoch, now, before.map_or(0, |it| it.2.saturating_add(1))));
@@ -166,7 +163,6 @@ impl MasterLeader {
         self.term.is_some()
     }
 
-    /// Returns the map epoch that `node` has acknowledged.
     pub(super) fn acked_epoch(&self, node: NodeId) -> Option<u64> {
         self.acked_epochs.get(&node).copied()
     }
@@ -177,7 +173,6 @@ impl MasterLeader {
         self.acked_epochs.remove(&node);
     }
 
-    /// Records that `node` has confirmed the map of `epoch`.
     pub(super) fn record_map_ack(&mut self, node: NodeId, epoch: u64) {
         if self.term.is_some() {
             self.acked_epochs.insert(node, epoch);
@@ -185,9 +180,9 @@ impl MasterLeader {
     }
 }
 
-/// Builds the supervisor's view of the shard master, whose leader is the replica at `i`. `settled` is the result of
-/// [`MasterLeader::converged_groups`] for the newest map.
-pub(super) fn view_of<'a>(
+/// Builds the supervisor's view of the shard master, whose leader is the replica at `i`. `settled_groups` is the result
+/// of [`MasterLeader::converged_groups`] for the newest map.
+pub(super) fn build_supervisor_view<'a>(
     host: &Host,
     i: usize,
     master: &'a Master,

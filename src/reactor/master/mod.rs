@@ -42,7 +42,6 @@ use crate::effects::{Effects, MapWrite};
 /// The core's state for shard master requests, shard map updates and version upgrades.
 #[derive(Default)]
 pub(crate) struct Placement {
-    /// The shard maps that are waiting to be persisted or reported to the driver.
     maps: PendingMaps,
     /// The positions of the replicas that need a version upgrade, or have a newer version than this core knows of.
     pending_upgrades: VecSet<usize>,
@@ -50,22 +49,22 @@ pub(crate) struct Placement {
     leader: MasterLeader,
     /// The requests that may move data, in arrival order, until they are proposed or rejected.
     admission_queue: VecDeque<QueuedRequest>,
-    /// When the first request in `admission_queue` is next reviewed.
+    /// When the first request in `admission_queue` is next checked for admission.
     admit_at: Option<Time>,
     /// Whether this node sends status reports to the shard master. If so, other nodes do too, and a new leader waits
     /// for their reports.
     sends_reports: bool,
     /// Whether a cluster that this node bootstraps starts with its slots concentrated in few groups.
-    gathers_slots: bool,
+    concentrates_slots: bool,
     /// If a cluster that this node bootstraps gets a supervision policy: whether that policy rebalances.
     pub(crate) initial_balancing: Option<bool>,
 }
 
 impl Placement {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let MasterLeader { resend_at, reconcile_at, idle_review_at, supervisor, .. } = &self.leader;
+        let MasterLeader { resend_at, reconcile_at, idle_check_at, supervisor, .. } = &self.leader;
         let due =
-            [*resend_at, *reconcile_at, *idle_review_at, supervisor.review_due_at(), self.admit_at]
+            [*resend_at, *reconcile_at, *idle_check_at, supervisor.review_due_at(), self.admit_at]
                 .into_iter()
                 .flatten()
                 .min();
@@ -75,10 +74,9 @@ impl Placement {
     /// Moves to `effects` the map that is to be written, and the one that was adopted.
     pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
         effects.map_write = self.maps.write_to_issue.take().or(effects.map_write.take());
-        effects.map_adopted = self.maps.adopted.take().or(effects.map_adopted.take());
+        effects.map_adopted = self.maps.newly_adopted.take().or(effects.map_adopted.take());
     }
 
-    /// Returns the epoch of the shard map that is being written to disk.
     pub(crate) fn writing_epoch(&self) -> Option<u64> {
         self.maps.unpersisted.as_ref().map(|write| write.epoch)
     }
@@ -88,14 +86,13 @@ impl Placement {
         self.maps.unpersisted.take_if(|write| write.epoch == epoch).map(|write| write.bytes)
     }
 
-    /// Makes `map` the core's current shard map.
     pub(crate) fn adopt_map(&mut self, core: &mut Core, map: ShardMap) {
         tracing::info!(epoch = map.epoch, core = %core.config.core, "a new shard map");
         core.overdue_map.take_if(|overdue| overdue.epoch <= map.epoch);
         core.map = Rc::new(map);
         core.directory.follow_map(&core.map);
         core.peers.invalidate_mesh();
-        self.maps.adopted = Some(core.map.clone());
+        self.maps.newly_adopted = Some(core.map.clone());
     }
 }
 
@@ -109,5 +106,5 @@ struct PendingMaps {
     /// The map to put into `Effects::map_write` at the end of the event-loop turn.
     write_to_issue: Option<MapWrite>,
     /// The map to put into `Effects::map_adopted` at the end of the event-loop turn.
-    adopted: Option<Rc<ShardMap>>,
+    newly_adopted: Option<Rc<ShardMap>>,
 }

@@ -25,7 +25,7 @@
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{AlignedBuf, GroupId, Index, NodeId, Time, WallTime};
-use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap};
+use sunstar_placement::{LostSlots, META, Master, Reconciliation, ShardMap};
 use sunstar_wire::movement::{InventoryReport, Message, Order};
 
 use super::Placement;
@@ -42,7 +42,7 @@ use crate::state::master::Decision;
 const QUERY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
 /// How many epochs a recovered shard master skips to get ahead of any map that an unreachable node may have.
-const EPOCHS_SKIPPED: u64 = 1_000;
+const RECOVERY_EPOCH_JUMP: u64 = 1_000;
 
 impl Placement {
     /// Handles a group's slot inventory. A halted group also sends one unprompted, which starts a reconciliation.
@@ -126,7 +126,7 @@ impl Placement {
         if self.leader.reconcile_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        let Some(i) = host.position(META) else { return };
+        let Some(i) = host.index_of(META) else { return };
         let Some(mut reconciler) = self.leader.reconciler.take() else { return };
         let Some(master) = self.reconciling_master(host, i).cloned() else { return };
         if reconciler.is_waiting()
@@ -155,14 +155,14 @@ impl Placement {
     fn begin_reconciliation(&mut self, host: &mut Host, now: Time, i: usize) {
         // The term alone is no unique ID, because a recovered group 0 may reach the same term twice.
         let seed = host.core.config.seed ^ host.replicas[i].raft.term().0.rotate_left(48);
-        let round = fastrand::Rng::with_seed(seed ^ host.core.config.wall(now).0).u64(..);
+        let round = fastrand::Rng::with_seed(seed ^ host.core.config.clock(now).0).u64(..);
         let round = round.wrapping_add(host.core.next_id());
         self.leader.reconciler = Some(Reconciler::new(now, round));
         self.leader.reconcile_at = Some(now);
     }
 
-    /// Asks the groups, and goes on to the next stage when all have answered. Returns whether the
-    /// reconciliation is needed at all.
+    /// Queries the groups for their slot inventories, and advances the reconciliation once all have answered. Returns
+    /// whether the reconciliation is needed at all.
     fn advance_reconciliation(
         &self,
         host: &mut Host,
@@ -193,7 +193,7 @@ impl Placement {
                 || reconciler.inventories.values().any(|it| it.halt_index > Index::ZERO);
         }
         if is_complete {
-            let skipped = if nodes.is_empty() { 0 } else { EPOCHS_SKIPPED };
+            let skipped = if nodes.is_empty() { 0 } else { RECOVERY_EPOCH_JUMP };
             propose_outcome(host, now, i, master, reconciler, (&map, skipped), lost_groups);
         }
         if now >= reconciler.next_query_at {
@@ -262,13 +262,13 @@ fn propose_outcome(
     master: &Master,
     reconciler: &mut Reconciler,
     (newest, skipped): (&ShardMap, u64),
-    lost: Vec<GroupId>,
+    lost_groups: Vec<GroupId>,
 ) {
     let epoch =
         reconciler.inventories.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
     let mut next = master.clone();
-    let losses = Losses::default();
-    if next.reconcile(newest.clone(), epoch + 1, &lost, losses, WallTime(0)).is_err() {
+    let losses = LostSlots::default();
+    if next.reconcile(newest.clone(), epoch + 1, &lost_groups, losses, WallTime(0)).is_err() {
         return;
     }
     let inventories = reconciler.inventories.iter().map(|(&group, it)| (group, &it.inventory));
@@ -280,10 +280,10 @@ fn propose_outcome(
     let order = Order::Reconcile {
         epoch: epoch + 1,
         map: &encode_map(newest),
-        lost,
-        suspect: to_slot_runs(&reconciliation.losses.maybe_stale),
-        emptied: to_slot_runs(&reconciliation.losses.emptied),
-        torn: to_slot_runs(&reconciliation.losses.partly_applied),
+        lost_groups,
+        suspect_slots: to_slot_runs(&reconciliation.losses.maybe_stale),
+        emptied_slots: to_slot_runs(&reconciliation.losses.emptied_slots),
+        torn_slots: to_slot_runs(&reconciliation.losses.partly_applied),
     };
     if let Ok((_, index)) = host.propose_control(now, i, &order) {
         reconciler.stage =

@@ -8,15 +8,15 @@ use sunstar_wire::peer::PeerBody;
 use super::Placement;
 use super::leader::Request;
 use super::map::resend_progress;
-use super::views::transition;
+use super::views::slot_changes;
 use crate::admin::{Administration, Caller, Kind, LeaderRequest};
 use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::host::Host;
-use crate::messages::admin::{GroupReason, refusal};
+use crate::messages::admin::{GroupError, refusal};
 use crate::messages::master::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
 use crate::movement::Movement;
-use crate::movement::paths::{Origin, Route};
-use crate::state::clients::proposed::Pending;
+use crate::movement::paths::{MessageOrigin, Route};
+use crate::state::clients::proposed::PendingProposal;
 use crate::state::master::Decision;
 use crate::users::state::Users;
 
@@ -31,7 +31,7 @@ impl Placement {
         asker: Caller,
         request: MasterRequest,
     ) {
-        let leader = host.position(META).filter(|&i| host.replicas[i].may_decide());
+        let leader = host.index_of(META).filter(|&i| host.replicas[i].may_decide());
         let is_older = !host.core.cluster_version().rules().forwards_to_shard_master();
         let is_read_only =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());
@@ -49,7 +49,7 @@ impl Placement {
             (_, Caller::Local(_), _) if is_older => {
                 let message = "this needs version 3 of the cluster: run the newest program on every node, without \
                     --cluster-version-max";
-                Err(refusal(GroupReason::NotReady, message.to_owned()))
+                Err(refusal(GroupError::NotReady, message.to_owned()))
             }
             (Some(i), _, MasterRequest::SetUsers(table)) => {
                 users.propose(host, now, i, asker, &table)
@@ -77,7 +77,7 @@ impl Placement {
             }
             (None, Caller::Node(..), _) => {
                 let message = format!("{} does not lead the meta group", host.core.config.node);
-                Err(refusal(GroupReason::NoLeader, message))
+                Err(refusal(GroupError::NoLeader, message))
             }
         };
         if let Err(refusal) = begun {
@@ -93,7 +93,7 @@ impl Placement {
         movement: &mut Movement,
         now: Time,
         i: usize,
-        origin: Option<Origin>,
+        origin: Option<MessageOrigin>,
         message: &Message<'_>,
     ) {
         let replica = &host.replicas[i];
@@ -103,15 +103,21 @@ impl Placement {
         match *message {
             Message::TransitionWanted { group, epoch } => {
                 let Some(master) = &host.replicas[i].shard_master.master else { return };
-                let Some((gained, lost)) = transition(master, group, epoch) else { return };
+                let Some((gained_slots, lost_slots)) = slot_changes(master, group, epoch) else {
+                    return;
+                };
                 let mut frame = Vec::new();
-                Message::Transition { epoch, gained, lost }.encode(&mut frame);
+                Message::Transition { epoch, gained_slots, lost_slots }.encode(&mut frame);
                 let by = origin.map_or(Route::LastKnown, |origin| Route::Via(origin.node));
                 movement.send_to_leader(host, now, META, group, by, AlignedBuf::copy_of(&frame));
             }
-            Message::Progress { group, epoch, members_epoch, arriving, leaving }
-                if self.leader.term.is_some() =>
-            {
+            Message::Progress {
+                group,
+                epoch,
+                members_epoch,
+                incoming: arriving,
+                outgoing: leaving,
+            } if self.leader.term.is_some() => {
                 let progress = GroupProgress { epoch, members_epoch, arriving, leaving };
                 let known = self.leader.progress.entry(group).or_insert(progress);
                 // Progress reports may arrive out of order, so an older one must not replace a newer one.
@@ -144,7 +150,7 @@ impl Placement {
     /// Resends the map to the nodes that have not confirmed it, if that is due.
     pub(crate) fn resend_map(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
         if self.leader.resend_at.is_some_and(|at| at <= now)
-            && let Some(i) = host.position(META)
+            && let Some(i) = host.index_of(META)
         {
             self.distribute_map(host, movement, now, i);
         }
@@ -152,7 +158,9 @@ impl Placement {
 
     /// Proposes the shard master's first map, if group 0 is led here and has none yet.
     pub(crate) fn bootstrap_master(&mut self, host: &mut Host, now: Time) {
-        let Some(i) = host.position(META).filter(|&i| host.replicas[i].touched) else { return };
+        let Some(i) = host.index_of(META).filter(|&i| host.replicas[i].needs_processing) else {
+            return;
+        };
         let replica = &host.replicas[i];
         let term = replica.raft.term();
         let wanted = replica.may_decide() && replica.shard_master.master.is_none();
@@ -162,7 +170,7 @@ impl Placement {
         let map = encode_map(&self.bootstrap_map(&host.core));
         // A cluster capped at an older version gets no initial policy. Like any upgraded cluster, it must opt in.
         let auto_rebalance =
-            self.initial_balancing.filter(|_| host.core.peers.versions.knows.rules().has_policy());
+            self.initial_balancing.filter(|_| host.core.peers.versions.newest.rules().has_policy());
         if host.propose_control(now, i, &Order::FoundMaster { map: &map, auto_rebalance }).is_ok() {
             self.leader.bootstrap_term = Some(term);
         }
@@ -212,8 +220,8 @@ impl Placement {
         decisions: &[Decision],
     ) {
         let applied = host.replicas[i].applied_index();
-        while let Some(awaited) = self.leader.proposed.take_upto(applied) {
-            let Pending { term, index, waiter: Request { caller, operation } } = awaited;
+        while let Some(awaited) = self.leader.proposed_requests.take_upto(applied) {
+            let PendingProposal { term, index, waiter: Request { caller, operation } } = awaited;
             let wall = host.replicas[i].log_time(&host.core, now);
             let found = decisions.iter().find(|it| (it.term, it.index) == (term, index));
             let answer = match (
@@ -228,7 +236,7 @@ impl Placement {
                 (Some(Err(refused)), _) => Err(refused_by_master(refused)),
                 _ => {
                     let message = "another node took over; nothing was done here".to_owned();
-                    Err(refusal(GroupReason::NoLeader, message))
+                    Err(refusal(GroupError::NoLeader, message))
                 }
             };
             administration.answer_placement(&mut host.core, caller, answer);

@@ -19,44 +19,45 @@ use sunstar_wire::movement::Order;
 
 use super::Placement;
 use super::arranging::may_propose;
-use super::checks::{incarnations, may_host};
+use super::checks::{incarnations, may_be_member};
 use super::inventories::Reconciler;
 use super::leader::MasterLeader;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 
-/// How often idle groups are reviewed while one of them seems to lack a majority.
-const REVIEW_INTERVAL: Micros = Micros::from_millis(200);
+/// How often idle groups are checked while one of them seems to lack a majority.
+const IDLE_GROUP_CHECK_INTERVAL: Micros = Micros::from_millis(200);
 
 /// The delay before retrying a group replacement that was blocked by unapplied entries in group 0's log.
-const RETRY_AFTER: Micros = Micros::from_millis(20);
+const REPLACE_RETRY_DELAY: Micros = Micros::from_millis(20);
 
 /// How long an idle group must seem to lack a majority to count as stranded: with a node down, and with all up.
-const TIMEOUT: Micros = Micros::from_secs(3);
-const TIMEOUT_ALL_UP: Micros = Micros::from_secs(30);
+const STRANDED_TIMEOUT: Micros = Micros::from_secs(3);
+const STRANDED_TIMEOUT_ALL_UP: Micros = Micros::from_secs(30);
 
 /// The maximum number of groups replaced at once. Each needs an epoch, and all are planned in one event-loop turn.
 const REPLACED_GROUPS_MAX: usize = 16;
 
 impl Placement {
-    /// If a review is due, finds the idle groups that have lost their majority, and proposes their replacement.
-    pub(crate) fn review_idle_groups(&mut self, host: &mut Host, now: Time) {
+    /// If a check is due, finds the idle groups that have lost their majority, and proposes their replacement.
+    pub(crate) fn check_idle_groups(&mut self, host: &mut Host, now: Time) {
         let leader = &mut self.leader;
-        if leader.idle_review_at.take_if(|at| *at <= now).is_none() {
+        if leader.idle_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        let Some(i) = host.position(META) else { return };
+        let Some(i) = host.index_of(META) else { return };
         let (core, replica) = (&host.core, &host.replicas[i]);
         let Some(master) = replica.shard_master.master.as_deref() else { return };
         leader.find_stranded(core, now, master.latest());
-        leader.idle_review_at = (!leader.suspects.is_empty()).then_some(now + REVIEW_INTERVAL);
+        leader.idle_check_at =
+            (!leader.quorumless_since.is_empty()).then_some(now + IDLE_GROUP_CHECK_INTERVAL);
         let groups = leader.groups_to_replace(core, now, master);
         if groups.is_empty() || !replica.machine.rules().amends_placements() {
             return;
         }
         if !may_propose(host, i) {
-            leader.idle_review_at = Some(now + RETRY_AFTER);
+            leader.idle_check_at = Some(now + REPLACE_RETRY_DELAY);
             return;
         }
         let mut up = incarnations(master.latest(), &core.config, &core.peers);
@@ -74,13 +75,13 @@ impl Placement {
 }
 
 impl MasterLeader {
-    /// Schedules a review of the idle groups, unless all nodes are up and all groups follow `map`.
+    /// Schedules a check of idle groups for lost quorums, unless all nodes are up and all groups match `map`.
     pub(super) fn watch_idle_groups(&mut self, core: &Core, now: Time, map: &ShardMap) {
         if self.term.is_some()
-            && self.idle_review_at.is_none()
+            && self.idle_check_at.is_none()
             && (down_nodes(core, map).next().is_some() || !self.has_converged(map))
         {
-            self.idle_review_at = Some(now + REVIEW_INTERVAL);
+            self.idle_check_at = Some(now + IDLE_GROUP_CHECK_INTERVAL);
         }
     }
 
@@ -89,7 +90,7 @@ impl MasterLeader {
         let last_return = map.nodes.iter().filter_map(|it| core.peers.up_since(it.id)).max();
         let mut suspects = BTreeMap::new();
         for info in map.groups.iter().filter(|it| owners.binary_search(&it.id).is_err()) {
-            let since = self.suspects.get(&info.id).copied().unwrap_or(now);
+            let since = self.quorumless_since.get(&info.id).copied().unwrap_or(now);
             let is_silent = self.progress.get(&info.id).is_none_or(|at| at.epoch < map.epoch);
             if lacks_majority(core, map, info) {
                 suspects.insert(info.id, since);
@@ -99,18 +100,21 @@ impl MasterLeader {
                 suspects.insert(info.id, last_return.map_or(since, |at| at.max(since)));
             }
         }
-        let patience =
-            if down_nodes(core, map).next().is_some() { TIMEOUT } else { TIMEOUT_ALL_UP };
+        let patience = if down_nodes(core, map).next().is_some() {
+            STRANDED_TIMEOUT
+        } else {
+            STRANDED_TIMEOUT_ALL_UP
+        };
         let stranded = suspects.iter().filter(|it| *it.1 + patience <= now);
-        self.supervisor.quorumless = stranded.map(|it| *it.0).collect();
-        self.suspects = suspects;
+        self.supervisor.quorumless_groups = stranded.map(|it| *it.0).collect();
+        self.quorumless_since = suspects;
     }
 
     /// Returns the idle groups without a majority that should be replaced now.
     fn groups_to_replace(&self, core: &Core, now: Time, master: &Master) -> Vec<GroupId> {
         let (map, policy) = (master.latest(), master.policy());
         let (stranded, others): (Vec<_>, Vec<_>) =
-            map.groups.iter().partition(|it| self.supervisor.quorumless.contains(&it.id));
+            map.groups.iter().partition(|it| self.supervisor.quorumless_groups.contains(&it.id));
         let rests = |it: &&GroupInfo| {
             self.progress.get(&it.id).is_some_and(|at| at.has_finished_epoch(map.epoch))
         };
@@ -122,7 +126,9 @@ impl MasterLeader {
         let holds_up_drain = |group: GroupId| {
             let mut lanes = map.lanes_of(group).filter_map(|lane| map.group(lane));
             lanes.any(|info| {
-                map.draining.iter().any(|&it| may_host(&core.directory, &self.progress, info, it))
+                map.draining
+                    .iter()
+                    .any(|&it| may_be_member(&core.directory, &self.progress, info, it))
             })
         };
         // Do not wait for the group to recover if it blocks the admission of a new disk, or if no node is down.
@@ -132,7 +138,8 @@ impl MasterLeader {
             && down_nodes(core, map).any(|it| !policy.away.contains(&it));
         let delay = Micros::from_secs(policy.replace_after_s.into());
         let is_due = |group: &GroupId| {
-            let is_overdue = is_waiting_vain || repairs && self.suspects[group] + delay <= now;
+            let is_overdue =
+                is_waiting_vain || repairs && self.quorumless_since[group] + delay <= now;
             holds_up_drain(*group)
                 || is_overdue && !policy.is_paused && !policy.pinned.contains(group)
         };
@@ -156,7 +163,7 @@ impl MasterLeader {
 
     /// Returns the groups that lack a majority and are known to serve no slots, so that nothing needs to wait for them.
     pub(super) fn lost_empty_groups(&self, map: &ShardMap) -> BTreeSet<GroupId> {
-        let stranded = &self.supervisor.quorumless;
+        let stranded = &self.supervisor.quorumless_groups;
         if stranded.is_empty() { BTreeSet::new() } else { stranded & &self.empty_groups(map) }
     }
 }

@@ -4,9 +4,9 @@ use sunstar_base::{NodeId, Time, WallTime};
 use sunstar_placement::{Command, META, NodeState, PlanStatus, PolicyChange, Step, Supervisor};
 
 use super::Placement;
-use super::arranging::maybe_propose;
+use super::arranging::try_propose_command;
 use super::checks::incarnations;
-use super::leader::{MasterLeader, view_of};
+use super::leader::{MasterLeader, build_supervisor_view};
 use crate::host::Host;
 
 impl Placement {
@@ -43,17 +43,17 @@ impl Placement {
         let leads = |&i: &usize| {
             host.replicas[i].may_decide() && host.replicas[i].shard_master.master.is_some()
         };
-        let Some(i) = host.position(META).filter(leads) else {
+        let Some(i) = host.index_of(META).filter(leads) else {
             self.leader.supervisor = Supervisor::default();
             return;
         };
         let (wall, replica) = (host.replicas[i].log_time(&host.core, now), &host.replicas[i]);
         let master = replica.shard_master.master.as_deref().expect("checked above");
         let settled = &self.leader.converged_groups(master.latest());
-        let seat = view_of(host, i, master, settled);
-        let Some(mut command) = self.leader.supervisor.review(now, wall, seat) else { return };
+        let seat = build_supervisor_view(host, i, master, settled);
+        let Some(mut command) = self.leader.supervisor.replan(now, wall, seat) else { return };
         command.set_founders(&incarnations(master.latest(), &host.core.config, &host.core.peers));
-        if maybe_propose(host, now, i, &command)
+        if try_propose_command(host, now, i, &command)
             && let Command::Take(Step { reason: why, .. }) = command.base()
         {
             tracing::info!(why, "the cluster takes a step");
@@ -74,16 +74,16 @@ impl MasterLeader {
         let has_policy = replica.machine.rules().has_policy();
         let master = replica.shard_master.master.as_deref().filter(|_| has_policy)?;
         let settled = &self.converged_groups(master.latest());
-        Some(self.supervisor.status(now, wall, view_of(host, i, master, settled)))
+        Some(self.supervisor.status(now, wall, build_supervisor_view(host, i, master, settled)))
     }
 }
 
 /// Proposes the policy requested at bootstrap, as soon as the cluster's version allows it.
 pub(crate) fn supervise_new_cluster(host: &mut Host, now: Time) {
-    if let Some(i) = host.position(META)
+    if let Some(i) = host.index_of(META)
         && let Some(settings) = host.replicas[i].shard_master.initial_policy.clone()
     {
         let change = PolicyChange { settings, ..PolicyChange::default() };
-        maybe_propose(host, now, i, &Command::SetPolicy(change));
+        try_propose_command(host, now, i, &Command::SetPolicy(change));
     }
 }

@@ -16,7 +16,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use sunstar_base::{GroupId, Slot, SlotSet};
-use sunstar_placement::{Losses, Reconciliation, slots_text};
+use sunstar_placement::{LostSlots, Reconciliation, slots_text};
 use sunstar_txn::Transaction;
 use sunstar_txn::traces::{self, Trace};
 
@@ -25,11 +25,11 @@ use sunstar_txn::traces::{self, Trace};
 pub(super) struct TornTransaction {
     transaction: Transaction,
     /// The transaction's slots besides its primary slot, if a decision was found.
-    decided: Option<BTreeSet<Slot>>,
+    decided_slots: Option<BTreeSet<Slot>>,
     /// The ranges of prepared slots, each with a description of its pending writes.
     prepares: Vec<(RangeInclusive<Slot>, String)>,
     /// The slots that may lack the transaction's writes.
-    suspect: BTreeSet<Slot>,
+    suspect_slots: BTreeSet<Slot>,
 }
 
 impl TornTransaction {
@@ -49,18 +49,23 @@ impl TornTransaction {
         }
         let lost = lost_slots(&reconciliation.losses);
         let judged =
-            all.into_values().map(|it| Self { suspect: it.find_suspect_slots(&lost), ..it });
-        judged.filter(|it| !it.suspect.is_empty()).collect()
+            all.into_values().map(|it| Self { suspect_slots: it.find_suspect_slots(&lost), ..it });
+        judged.filter(|it| !it.suspect_slots.is_empty()).collect()
     }
 
     /// All slots that the transaction is known to have.
     pub(super) fn slots(&self) -> BTreeSet<Slot> {
-        let decided = self.decided.iter().flatten().copied();
+        let decided = self.decided_slots.iter().flatten().copied();
         decided.chain(self.prepared_slots()).chain([self.transaction.home]).collect()
     }
 
     const fn new(transaction: Transaction) -> Self {
-        Self { transaction, decided: None, prepares: Vec::new(), suspect: BTreeSet::new() }
+        Self {
+            transaction,
+            decided_slots: None,
+            prepares: Vec::new(),
+            suspect_slots: BTreeSet::new(),
+        }
     }
 
     fn add_record(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
@@ -71,10 +76,10 @@ impl TornTransaction {
             }
             // The decision of a transaction over slot ranges lists only each range's first slot, so assume all slots.
             Trace::Decision(_) if is_kept(home) && self.transaction.is_wide() => {
-                self.decided = Some(Slot::all().filter(|&slot| slot != home).collect());
+                self.decided_slots = Some(Slot::all().filter(|&slot| slot != home).collect());
             }
             Trace::Decision(slots) if is_kept(home) => {
-                self.decided = Some(slots.into_iter().collect());
+                self.decided_slots = Some(slots.into_iter().collect());
             }
             _ => {}
         }
@@ -89,7 +94,7 @@ impl TornTransaction {
     fn find_suspect_slots(&self, lost: &SlotSet) -> BTreeSet<Slot> {
         let (held, is_home_lost) = (self.prepared_slots(), lost.contains(self.transaction.home));
         let is_doubted = |slot: &Slot| lost.contains(*slot) || is_home_lost && !held.contains(slot);
-        match &self.decided {
+        match &self.decided_slots {
             Some(slots) => slots.iter().copied().filter(is_doubted).collect(),
             None if is_home_lost || held.iter().any(|&slot| lost.contains(slot)) => held,
             None => BTreeSet::new(),
@@ -101,9 +106,9 @@ impl fmt::Display for TornTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text =
             |slots: &BTreeSet<Slot>| slots_text(slots.iter().map(|it| (it.number(), it.number())));
-        let (all, doubted) = (text(&self.slots()), text(&self.suspect));
+        let (all, doubted) = (text(&self.slots()), text(&self.suspect_slots));
         write!(f, "a transaction across groups may be left in part: ")?;
-        if self.decided.is_some() {
+        if self.decided_slots.is_some() {
             write!(f, "it has committed in slots {all}, but slots {doubted} may lack its writes")?;
         } else {
             let home = self.transaction.home;
@@ -126,8 +131,8 @@ impl fmt::Display for TornTransaction {
     }
 }
 
-fn lost_slots(losses: &Losses) -> SlotSet {
-    let runs = losses.maybe_stale.iter().chain(&losses.emptied);
+fn lost_slots(losses: &LostSlots) -> SlotSet {
+    let runs = losses.maybe_stale.iter().chain(&losses.emptied_slots);
     runs.flat_map(|&(first, last, _)| first..=last).filter_map(Slot::new).collect()
 }
 
@@ -148,10 +153,11 @@ mod tests {
         let transaction =
             Transaction { since, nonce: 2, home: slot(0), fence: 0, lease_ms: 4, joins: 0 };
         let bytes = traces::encode(traces.iter().map(|it| (transaction, it.clone())));
-        let losses = Losses { emptied: vec![(lost, lost, GroupId(1))], ..Losses::default() };
+        let losses =
+            LostSlots { emptied_slots: vec![(lost, lost, GroupId(1))], ..LostSlots::default() };
         let outcome = Reconciliation { owners: vec![(0, 16_383, GroupId(1))], losses };
         let torn = TornTransaction::find([(GroupId(group), &bytes[..])].into_iter(), &outcome);
-        torn.iter().flat_map(|it| &it.suspect).map(|it| it.number()).collect()
+        torn.iter().flat_map(|it| &it.suspect_slots).map(|it| it.number()).collect()
     }
 
     #[test]

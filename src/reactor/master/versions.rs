@@ -36,8 +36,8 @@ impl Placement {
     /// Schedules `raise_versions` for a replica that needs an upgrade, or whose version is new to this core.
     pub(crate) fn schedule_upgrade(&mut self, host: &Host, i: usize) {
         let version = host.replicas[i].machine.version();
-        let Versions { knows, in_force } = host.core.peers.versions;
-        if version > in_force || version < knows && self.next_upgrade(host, i).is_some() {
+        let Versions { newest, in_force } = host.core.peers.versions;
+        if version > in_force || version < newest && self.next_upgrade(host, i).is_some() {
             self.pending_upgrades.insert(i);
         }
     }
@@ -52,7 +52,7 @@ impl Placement {
             if let Some(order) = self.next_upgrade(host, i) {
                 let proposed = host.propose_control(now, i, &order).ok().map(|(_, index)| index);
                 // If the proposal is rejected, retry after the next entry is applied.
-                let next = host.replicas[i].log_applied().0.next();
+                let next = host.replicas[i].last_applied_in_log().0.next();
                 host.replicas[i].upgrade_index.0 = proposed.unwrap_or(next);
             }
         }
@@ -61,7 +61,7 @@ impl Placement {
     /// Returns the `Raise` entry to propose, if the group is led here and can be upgraded now.
     fn next_upgrade(&self, host: &Host, i: usize) -> Option<Order<'static>> {
         let replica = &host.replicas[i];
-        let (applied, _) = replica.log_applied();
+        let (applied, _) = replica.last_applied_in_log();
         let decides = replica.may_decide() && replica.is_hosted() && replica.has_applied_own_term();
         // Secondary lanes have no state machine, so they have no version to upgrade.
         if !decides || replica.group.lane() > 0 || replica.upgrade_index.0 > applied {
@@ -97,8 +97,8 @@ impl Placement {
 
 /// Records a peer's highest supported version and the version that it reports as in force.
 pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, told: Versions) {
-    if host.core.peers.set_version(from, Some(told.knows))
-        && let Some(i) = host.position(META)
+    if host.core.peers.set_version(from, Some(told.newest))
+        && let Some(i) = host.index_of(META)
     {
         // An upgrade may have been waiting only for this node's version.
         host.touch(i);
@@ -109,7 +109,7 @@ pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, told: Versions
 /// Makes this node announce no version above `newest`, so that the cluster stays at it and can be downgraded.
 pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
     let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
-    if std::mem::replace(&mut host.core.peers.versions.knows, newest) < newest {
+    if std::mem::replace(&mut host.core.peers.versions.newest, newest) < newest {
         announce_versions(host);
     }
 }
@@ -129,7 +129,7 @@ pub(crate) fn imminent_version(core: &Core, now: Time) -> ClusterVersion {
 pub(super) fn common_version(core: &Core, map: &ShardMap) -> ClusterVersion {
     let others = map.nodes.iter().filter(|node| node.id != core.config.node);
     let known = others.map(|node| core.peers.supported_version(node.id));
-    known.fold(core.peers.versions.knows, ClusterVersion::min)
+    known.fold(core.peers.versions.newest, ClusterVersion::min)
 }
 
 /// Records that `version` is in force. If `is_news`, also notifies the other cores of this node.
@@ -147,7 +147,7 @@ pub(crate) fn set_version_in_force(host: &mut Host, version: ClusterVersion, is_
 
 /// Decides whether this core can trust its cluster version, which may be too low after startup until a log is applied
 /// or a peer reports. A core without replicas gets neither, so the first core that is sure notifies the others.
-pub(crate) fn review_version_trust(host: &mut Host) {
+pub(crate) fn update_version_trust(host: &mut Host) {
     if host.core.peers.trusts_version {
         return;
     }

@@ -5,7 +5,7 @@ use sunstar_placement::{FIRST_EPOCH, GroupInfo, Master, PlanStatus, ShardMap, Sl
 use sunstar_wire::map::SlotRun;
 
 use super::leader::MasterLeader;
-use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::admin::{GroupError, GroupRefusal, refusal};
 use crate::messages::master::{
     EpochView, GroupPlacement, NodePlacement, PlacementAnswer, PlacementOperation, PlacementView,
 };
@@ -29,7 +29,7 @@ impl MasterLeader {
             let message =
                 format!("epoch {asked} never was, or is too long ago; the newest is {newest}");
             let remedy = "`sunstar ctl epochs` lists them".to_owned();
-            return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
+            return Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) });
         };
         let history = match operation {
             PlacementOperation::History { last } => {
@@ -93,7 +93,7 @@ impl MasterLeader {
 
 /// The slots that `epoch` gives a group and takes from it; `None` if the epoch has not begun, or
 /// has left the history.
-pub(super) fn transition(
+pub(super) fn slot_changes(
     master: &Master,
     group: GroupId,
     epoch: u64,

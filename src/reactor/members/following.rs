@@ -36,13 +36,13 @@ use super::operations::{change_members, with_voters};
 use super::replacement::{mismatched_member, record_incarnations, replace_member};
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::admin::GroupReason;
+use crate::messages::admin::GroupError;
 use crate::messages::whereabouts::GroupLocation;
 use crate::movement::Movement;
 use crate::replica::Replica;
 
-/// How often groups whose members differ from the map's are reviewed.
-const REVIEW_INTERVAL: Micros = Micros::from_millis(100);
+/// How often groups whose members differ from the map's are checked.
+const MEMBER_CHECK_INTERVAL: Micros = Micros::from_millis(100);
 
 /// The state that a leader reads to decide about its group's members.
 struct MembersView<'a> {
@@ -51,13 +51,17 @@ struct MembersView<'a> {
 }
 
 /// A step that brings a group's members and the map closer together.
-enum Step {
+enum MembershipStep {
     /// Admit the incarnation with which a member is now running.
     AdmitIncarnation(NodeId, Incarnation),
-    /// Begin a change to these members.
-    ChangeMembers { voters: Vec<NodeId>, learners: Vec<NodeId> },
+    ChangeMembers {
+        voters: Vec<NodeId>,
+        learners: Vec<NodeId>,
+    },
     /// Log that the group has the members of this epoch.
-    MarkConverged { epoch: u64 },
+    MarkConverged {
+        epoch: u64,
+    },
     /// Ask the shard master to record the group's actual members in the map.
     UpdateMap(Command),
     /// Ask other nodes which members the group has.
@@ -66,9 +70,9 @@ enum Step {
 
 impl MembersView<'_> {
     /// Returns the next step in reconciling the group's members with the map; `None` while the group must wait.
-    fn next_step(&self, info: &GroupInfo) -> Option<Step> {
+    fn next_step(&self, info: &GroupInfo) -> Option<MembershipStep> {
         if let Some((node, incarnation)) = self.mismatched_member() {
-            Some(Step::AdmitIncarnation(node, incarnation))
+            Some(MembershipStep::AdmitIncarnation(node, incarnation))
         } else if info.id.lane() > 0 {
             self.step_towards_group()
         } else if self.must_follow_map() {
@@ -97,7 +101,7 @@ impl MembersView<'_> {
         let replica = self.replica;
         let configuration = replica.raft.configuration();
         if replica.group.lane() > 0 {
-            let Some(wanted) = self.members_of_group() else { return false };
+            let Some(wanted) = self.base_group_members() else { return false };
             let differs = configuration.voters != wanted.voters;
             return differs || configuration.learners != wanted.learners;
         }
@@ -110,7 +114,7 @@ impl MembersView<'_> {
     }
 
     /// For a secondary lane: returns the last known members of its group; `None` during a change of voters.
-    fn members_of_group(&self) -> Option<&Configuration> {
+    fn base_group_members(&self) -> Option<&Configuration> {
         let known = &self.core.directory.find(self.replica.group.base())?.configuration;
         (!known.is_joint() && !known.voters.is_empty()).then_some(known)
     }
@@ -130,8 +134,7 @@ impl MembersView<'_> {
         replica.group == META || replica.slots.members_epoch() < replica.membership.epoch
     }
 
-    /// Returns the next step towards the members that the map assigns to the group.
-    fn step_towards_map(&self, info: &GroupInfo) -> Option<Step> {
+    fn step_towards_map(&self, info: &GroupInfo) -> Option<MembershipStep> {
         let raft = &self.replica.raft;
         let configuration = raft.configuration();
         // A staged change (learners awaiting promotion) will change the voters by itself, unless it is undone.
@@ -139,7 +142,7 @@ impl MembersView<'_> {
         let has_them = configuration.voters == info.members && configuration.learners.is_empty();
         let is_settled = !changes && has_them && raft.is_configuration_committed();
         if is_settled {
-            let settle = Step::MarkConverged { epoch: info.members_epoch };
+            let settle = MembershipStep::MarkConverged { epoch: info.members_epoch };
             return self.lanes_have_members(&info.members, info.id).then_some(settle);
         }
         let voters = if self.map_decides_voters() { &info.members } else { &configuration.voters };
@@ -147,7 +150,7 @@ impl MembersView<'_> {
     }
 
     /// Returns the next configuration change towards `voters` and `learners`.
-    fn change_towards(&self, voters: &[NodeId], learners: &[NodeId]) -> Step {
+    fn change_towards(&self, voters: &[NodeId], learners: &[NodeId]) -> MembershipStep {
         let present = self.replica.raft.configuration();
         let (voters, learners) = match self.without_awaited_voters(voters) {
             Some(remaining) => {
@@ -159,7 +162,7 @@ impl MembersView<'_> {
         // A staged change may wait for ever for a node that the map has given up, so it is undone
         // first.
         let to_others = present.is_staged() && present.voters_next != voters;
-        Step::ChangeMembers {
+        MembershipStep::ChangeMembers {
             voters: if to_others { present.voters.clone() } else { voters },
             learners,
         }
@@ -198,32 +201,30 @@ impl MembersView<'_> {
         })
     }
 
-    /// Returns a lane's next step towards the members of its group.
-    fn step_towards_group(&self) -> Option<Step> {
-        let wanted = self.members_of_group()?;
+    fn step_towards_group(&self) -> Option<MembershipStep> {
+        let wanted = self.base_group_members()?;
         // After a restart this core knows only the founding members or those of a snapshot, which may be long outdated.
         let known = self.core.directory.find(self.replica.group.base())?;
         if !known.has_had_leader() || known.committed.0 < known.term {
-            return Some(Step::QueryMembers);
+            return Some(MembershipStep::QueryMembers);
         }
         Some(self.change_towards(&wanted.voters, &wanted.learners))
     }
 
     /// Returns the step that records a manual membership change in the map, once that change is committed.
-    fn update_map(&self, info: &GroupInfo) -> Option<Step> {
+    fn update_map(&self, info: &GroupInfo) -> Option<MembershipStep> {
         let raft = &self.replica.raft;
         let configuration = raft.configuration();
         let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
         (!changes && raft.is_configuration_committed()).then(|| {
             let (group, members) = (info.id, configuration.voters.clone());
             let epoch = info.members_epoch;
-            Step::UpdateMap(Command::SetMembers { group, members, epoch })
+            MembershipStep::UpdateMap(Command::SetMembers { group, members, epoch })
         })
     }
 }
 
 impl MembershipChecks {
-    /// Schedules a comparison of the groups' members with the map's, no later than `at`.
     pub(crate) fn schedule_comparison(&mut self, at: Time) {
         self.next_comparison_at = Some(self.next_comparison_at.map_or(at, |known| known.min(at)));
     }
@@ -231,7 +232,7 @@ impl MembershipChecks {
     /// Schedules a comparison with the map if the replica at `i`, perhaps a new leader, has members that differ.
     pub(crate) fn watch_members(&mut self, host: &Host, now: Time, i: usize) {
         if self.next_comparison_at.is_none() && members_view(host, i).needs_reconciling() {
-            self.schedule_comparison(now + REVIEW_INTERVAL);
+            self.schedule_comparison(now + MEMBER_CHECK_INTERVAL);
         }
     }
 
@@ -248,21 +249,21 @@ impl MembershipChecks {
             if !members_view(host, i).needs_reconciling() {
                 continue;
             }
-            self.schedule_comparison(now + REVIEW_INTERVAL);
+            self.schedule_comparison(now + MEMBER_CHECK_INTERVAL);
             match members_view(host, i).next_step(info) {
-                Some(Step::AdmitIncarnation(node, incarnation)) => {
+                Some(MembershipStep::AdmitIncarnation(node, incarnation)) => {
                     admit_incarnation(host, now, i, node, incarnation)
                 }
-                Some(Step::ChangeMembers { voters, learners }) => {
+                Some(MembershipStep::ChangeMembers { voters, learners }) => {
                     propose_members(host, now, i, &voters, &learners);
                 }
-                Some(Step::MarkConverged { epoch }) => {
+                Some(MembershipStep::MarkConverged { epoch }) => {
                     host.queue_control_entry(i, &Order::MembersSettled { epoch })
                 }
-                Some(Step::UpdateMap(command)) => {
+                Some(MembershipStep::UpdateMap(command)) => {
                     movement.report_manual_change(host, now, info.id, &command);
                 }
-                Some(Step::QueryMembers) => host.core.query_location(info.id.base()),
+                Some(MembershipStep::QueryMembers) => host.core.query_location(info.id.base()),
                 None => {}
             }
             if let Some(lane) = host.replicas[i].missing_lane(&host.core.map) {
@@ -287,7 +288,7 @@ fn propose_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], lear
     record_incarnations(host, i, &mut target);
     match change_members(host, now, i, &target) {
         Ok(()) => tracing::info!(%group, members = ?voters, "members follow the map"),
-        Err(refused) if refused.reason == GroupReason::UnderWay => {}
+        Err(refused) if refused.reason == GroupError::UnderWay => {}
         Err(refused) => {
             tracing::debug!(%group, refused.message, "members follow the map later");
         }

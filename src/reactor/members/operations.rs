@@ -8,13 +8,13 @@ use super::replacement::{record_incarnations, replace_member};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{
-    GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
+    GroupAnswer, GroupError, GroupMembers, GroupOperation, GroupRefusal, MemberProgress,
     reconfigure_refusal, refusal,
 };
 use crate::movement::Movement;
 
 /// Carries out an administrator's operation on a group, if its leader is here.
-pub(crate) fn execute(
+pub(crate) fn execute_operation(
     host: &mut Host,
     movement: &mut Movement,
     now: Time,
@@ -22,9 +22,9 @@ pub(crate) fn execute(
     operation: &GroupOperation,
 ) -> GroupAnswer {
     let leads = |&i: &usize| host.replicas[i].is_leader();
-    let Some(i) = host.position(group).filter(leads) else {
+    let Some(i) = host.index_of(group).filter(leads) else {
         let message = format!("{} does not lead {group}", host.core.config.node);
-        return Err(refusal(GroupReason::NoLeader, message));
+        return Err(refusal(GroupError::NoLeader, message));
     };
     match operation {
         GroupOperation::Members {} => {}
@@ -60,9 +60,9 @@ fn hand_over(host: &mut Host, now: Time, i: usize, to: NodeId) -> Result<(), Gro
     let replica = host.touch(i);
     replica.raft.transfer(now, to, &mut replica.output).map_err(|error| {
         let reason = match error {
-            TransferError::NotLeader { .. } => GroupReason::NoLeader,
-            TransferError::NotAnotherVoter => GroupReason::NotAVoter,
-            TransferError::UnderWay { .. } => GroupReason::UnderWay,
+            TransferError::NotLeader { .. } => GroupError::NoLeader,
+            TransferError::NotAnotherVoter => GroupError::NotAVoter,
+            TransferError::UnderWay { .. } => GroupError::UnderWay,
         };
         refusal(reason, format!("{to} cannot lead: {error}"))
     })
@@ -87,15 +87,15 @@ pub(super) fn change_members(
 
 fn check_reachable(core: &Core, node: NodeId, may_be_draining: bool) -> Result<(), GroupRefusal> {
     if core.map.node(node).is_none() {
-        return Err(refusal(GroupReason::UnknownNode, format!("there is no {node}")));
+        return Err(refusal(GroupError::UnknownNode, format!("there is no {node}")));
     }
     if !may_be_draining && core.map.draining.contains(&node) {
         let message = format!("{node} is to hold nothing");
         let remedy = "`sunstar ctl undrain` lets it hold and lead groups again".to_owned();
-        return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
+        return Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) });
     }
     if node != core.config.node && !core.peers.is_up(node) {
-        return Err(refusal(GroupReason::NodeDown, format!("{node} cannot be reached")));
+        return Err(refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
     }
     Ok(())
 }
@@ -145,12 +145,12 @@ fn target_configuration(
         | GroupOperation::Replace { .. } => {}
         GroupOperation::Add { node, .. } if is_voter(&target, node) => {
             let message = format!("{node} votes in {group} already");
-            return Err(refusal(GroupReason::NoChange, message));
+            return Err(refusal(GroupError::NoChange, message));
         }
         GroupOperation::Add { node, learner: true } => insert_sorted(&mut target.learners, node),
         GroupOperation::Promote { node } if !is_learner(&target, node) => {
             let message = format!("{node} is no learner of {group}");
-            return Err(refusal(GroupReason::NotALearner, message));
+            return Err(refusal(GroupError::NotALearner, message));
         }
         GroupOperation::Add { node, .. } | GroupOperation::Promote { node } => {
             target.learners.retain(|&learner| learner != node);
@@ -158,7 +158,7 @@ fn target_configuration(
         }
         GroupOperation::Remove { node } if !present.is_member(node) => {
             let message = format!("{node} does not belong to {group}");
-            return Err(refusal(GroupReason::NotAMember, message));
+            return Err(refusal(GroupError::NotAMember, message));
         }
         GroupOperation::Remove { node } => {
             target.learners.retain(|&learner| learner != node);
@@ -168,12 +168,11 @@ fn target_configuration(
     }
     if target.voters.is_empty() {
         let message = format!("nobody would vote in {group}");
-        return Err(refusal(GroupReason::LastVoter, message));
+        return Err(refusal(GroupError::LastVoter, message));
     }
     Ok(target)
 }
 
-/// Returns the current configuration with its voters replaced by `voters`, which may be in any order.
 pub(super) fn with_voters(present: &Configuration, voters: &[NodeId]) -> Configuration {
     let mut target = present.without_staging();
     target.voters.clear();
@@ -197,14 +196,14 @@ fn check_manual_change(
     if group != base {
         let message = format!("{group} is a lane of {base}, and is where {base} is");
         let remedy = format!("change the members of {base}");
-        return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
+        return Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) });
     }
     if group != META || present.voters == target.voters {
         return Ok(());
     }
     let message = format!("{META} keeps the shard map, which itself says who holds {META}");
     let remedy = "to have it leave a node: `sunstar ctl drain`".to_owned();
-    Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
+    Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) })
 }
 
 fn insert_sorted(list: &mut Vec<NodeId>, node: NodeId) {

@@ -84,7 +84,7 @@ impl MembershipChecks {
         };
         tracing::info!(%group, core = %host.core.config.core, "a replica begins, empty");
         host.core.persistence.log_mut().stage_reset(group, SnapshotMark::default());
-        host.replicas[i].membership.presence = Presence::Leaving { since: now };
+        host.replicas[i].membership.presence = Presence::Leaving { last_contact_at: now };
         host.replicas[i].membership.last_inputs = None;
         host.replicas[i].report_state_index(&host.core, now);
         for node in host.core.peers.up_nodes() {
@@ -105,12 +105,13 @@ impl MembershipChecks {
         replica.membership.last_inputs = presence_inputs;
         let out = replica.is_hosted() && replica.is_removed(host.core.config.node, &host.core);
         match replica.membership.presence {
-            Presence::Here if out => {
-                replica.membership.presence = Presence::Leaving { since: now };
+            Presence::Hosted if out => {
+                replica.membership.presence = Presence::Leaving { last_contact_at: now };
                 self.schedule_retirement(now + retire_delay(&host.core));
             }
-            Presence::Leaving { .. } if !out => replica.membership.presence = Presence::Here,
-            Presence::Here | Presence::Leaving { .. } | Presence::Deleting | Presence::Absent => {}
+            Presence::Leaving { .. } if !out => replica.membership.presence = Presence::Hosted,
+            Presence::Hosted | Presence::Leaving { .. } | Presence::Deleting | Presence::Absent => {
+            }
         }
     }
 
@@ -121,10 +122,10 @@ impl MembershipChecks {
         }
         self.retire_at = None;
         for i in 0..host.replicas.len() {
-            let Presence::Leaving { since } = host.replicas[i].membership.presence else {
+            let Presence::Leaving { last_contact_at } = host.replicas[i].membership.presence else {
                 continue;
             };
-            let due = since + retire_delay(&host.core);
+            let due = last_contact_at + retire_delay(&host.core);
             if due > now {
                 self.schedule_retirement(due);
             } else if host.core.snapshots.is_writing(host.replicas[i].group) {
@@ -144,9 +145,9 @@ impl MembershipChecks {
 pub(crate) fn postpone_retirement(host: &mut Host, now: Time, i: usize, leader: NodeId) {
     let replica = &mut host.replicas[i];
     if replica.raft.leader() == Some(leader)
-        && let Presence::Leaving { since } = &mut replica.membership.presence
+        && let Presence::Leaving { last_contact_at } = &mut replica.membership.presence
     {
-        *since = now;
+        *last_contact_at = now;
     }
 }
 
@@ -163,7 +164,8 @@ pub(crate) fn handle_snapshots_removed(host: &mut Host, group: GroupId) {
 fn add_placeholder_replica(host: &mut Host, now: Time, group: GroupId) -> usize {
     let salt = host.core.next_id();
     let hard_state = HardState::default();
-    let mut replica = recovery::vacant(now, &host.core.config, group, hard_state, None, salt);
+    let mut replica =
+        recovery::placeholder_replica(now, &host.core.config, group, hard_state, None, salt);
     replica.follow_map(&host.core.map);
     host.add(replica)
 }
@@ -179,12 +181,13 @@ fn retire(host: &mut Host, now: Time, i: usize) {
     replica.refuse_all_requests(&mut host.core);
     replica.abort_receiving(&mut host.core);
     host.core.persistence.stage_retirement(group);
-    let mut vacant = recovery::vacant(now, &host.core.config, group, hard_state, doubt, salt);
+    let mut vacant =
+        recovery::placeholder_replica(now, &host.core.config, group, hard_state, doubt, salt);
     vacant.follow_map(&host.core.map);
     let replaced = std::mem::replace(replica, vacant);
     // Keep these fields, because `host.touched` and the timer table still list this position.
-    (replica.touched, replica.timer) = (replaced.touched, replaced.timer);
-    replica.counted = replaced.counted;
+    (replica.needs_processing, replica.timer) = (replaced.needs_processing, replaced.timer);
+    replica.last_usage = replaced.last_usage;
     replica.membership.presence = Presence::Deleting;
     host.core.garbage.add_machine(replaced.machine);
     host.merges.schedule_merge(group);
@@ -209,7 +212,7 @@ pub(crate) fn bootstrap_groups(host: &mut Host, now: Time) {
     for info in ours.filter(|info| !host.replica_indices.contains_key(&info.id)).collect::<Vec<_>>()
     {
         let (mut replica, doubt) = recovery::founding_replica(now, &host.core.config, info);
-        assert_eq!(replica.membership.presence, Presence::Here, "{}", info.id);
+        assert_eq!(replica.membership.presence, Presence::Hosted, "{}", info.id);
         let is_certain = doubt.is_none();
         if let Some(record) = doubt {
             host.core.persistence.log_mut().stage_data_loss(info.id, record);

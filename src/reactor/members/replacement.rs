@@ -14,7 +14,7 @@ use sunstar_raft::{Configuration, Message};
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::admin::{GroupReason, GroupRefusal, reconfigure_refusal, refusal};
+use crate::messages::admin::{GroupError, GroupRefusal, reconfigure_refusal, refusal};
 use crate::planted::{PlantedBug, is_planted};
 
 /// Whether a Raft message is to reach the replica at `i`. Votes and acknowledgements count only
@@ -45,7 +45,6 @@ pub(super) fn mismatched_member(
     })
 }
 
-/// Proposes to replace the member `node` with its new `incarnation`.
 pub(super) fn replace_member(
     host: &mut Host,
     now: Time,
@@ -69,21 +68,21 @@ fn check_replaceable(
 ) -> Result<(), GroupRefusal> {
     let group = host.replicas[i].group;
     if host.core.map.node(node).is_none() {
-        return Err(refusal(GroupReason::UnknownNode, format!("there is no {node}")));
+        return Err(refusal(GroupError::UnknownNode, format!("there is no {node}")));
     }
     if node == host.core.config.node {
         let message = format!("{node} leads {group}, with the disk it has");
-        return Err(refusal(GroupReason::NodeUp, message));
+        return Err(refusal(GroupError::NodeUp, message));
     }
     if !host.replicas[i].raft.configuration().is_member(node) {
         let message = format!("{node} does not belong to {group}");
-        return Err(refusal(GroupReason::NotAMember, message));
+        return Err(refusal(GroupError::NotAMember, message));
     }
     let known = host.core.peers.identity(node).filter(|_| host.core.peers.is_up(node));
     match known {
         Some((old, _)) if old != incarnation => {
             let message = format!("{node} is up as incarnation {old}");
-            Err(refusal(GroupReason::NodeUp, message))
+            Err(refusal(GroupError::NodeUp, message))
         }
         _ => check_majority_without(&host.core, host.replicas[i].raft.configuration(), node),
     }
@@ -107,7 +106,7 @@ fn check_majority_without(
     }
     let message = format!("the voters that are up have no majority without {node}");
     let remedy = format!("start the other voters, or start {node} on its old data directory");
-    Err(GroupRefusal { remedy, ..refusal(GroupReason::NodeDown, message) })
+    Err(GroupRefusal { remedy, ..refusal(GroupError::NodeDown, message) })
 }
 
 /// Records each new member's current incarnation in `target`, so that only that incarnation is admitted.

@@ -59,7 +59,7 @@ impl MembershipChecks {
             if host.core.peers.is_hub() {
                 announce_to_nodes(&mut host.core, group, told);
             }
-            if let Some(i) = host.position(group) {
+            if let Some(i) = host.index_of(group) {
                 host.touch(i);
             }
         }

@@ -50,10 +50,10 @@ impl Replica {
 
     #[inline]
     fn has_memory_for(&mut self, core: &mut Core, now: Time, bytes_max: u64) -> bool {
-        if self.memory.gate.is_paused {
+        if self.memory.apply_gate.is_paused {
             return false;
         }
-        if bytes_max == 0 && self.memory.gate.stall.is_none() {
+        if bytes_max == 0 && self.memory.apply_gate.stall.is_none() {
             return true;
         }
         self.update_usage(core);
@@ -62,20 +62,24 @@ impl Replica {
             self.end_stall(core);
             return true;
         }
-        let review_at = now + core.config.election_timeout;
-        let stall = MemoryStall { bytes_max, review_at, has_timed_out: false, is_reported: false };
-        self.memory.gate.stall.get_or_insert(stall).bytes_max = bytes_max;
+        let next_check_at = now + core.config.election_timeout;
+        let stall =
+            MemoryStall { bytes_max, next_check_at, has_timed_out: false, is_reported: false };
+        self.memory.apply_gate.stall.get_or_insert(stall).bytes_max = bytes_max;
         if core.memory.stalled_groups.insert(self.group) {
             core.memory.share.demand.stalled_bytes = growth;
             core.request_rebalance();
-            self.memory.schedule_review(&mut core.memory, self.group, review_at);
+            self.memory.schedule_check(&mut core.memory, self.group, next_check_at);
         }
         false
     }
 
     /// By how many bytes the entries of a stalled replica may grow its state.
     pub(super) fn stalled_growth_bytes(&self) -> Option<u64> {
-        self.memory.gate.stall.map(|stall| stall.bytes_max.saturating_sub(self.machine.bytes()))
+        self.memory
+            .apply_gate
+            .stall
+            .map(|stall| stall.bytes_max.saturating_sub(self.machine.bytes()))
     }
 
     /// The bytes of the committed entries in memory that are not applied.
@@ -85,18 +89,18 @@ impl Replica {
     }
 
     /// Tries to resolve a lasting memory stall by transferring leadership or by requesting the leader's state.
-    pub(super) fn review_stall(&mut self, core: &mut Core, now: Time) {
-        let Some(stall) = &mut self.memory.gate.stall else { return };
-        let (group, is_due) = (self.group, stall.review_at <= now);
+    pub(super) fn try_resolve_stall(&mut self, core: &mut Core, now: Time) {
+        let Some(stall) = &mut self.memory.apply_gate.stall else { return };
+        let (group, is_due) = (self.group, stall.next_check_at <= now);
         if is_due {
-            stall.review_at = now + core.config.election_timeout;
+            stall.next_check_at = now + core.config.election_timeout;
         }
-        let MemoryStall { bytes_max, review_at, has_timed_out, is_reported } = *stall;
+        let MemoryStall { bytes_max, next_check_at, has_timed_out, is_reported } = *stall;
         // Before the node's memory is divided among its cores, a stall does not mean that the node lacks memory.
         let lacks_memory = is_due && core.has_memory_share();
         stall.has_timed_out |= is_due;
         stall.is_reported |= lacks_memory;
-        self.memory.schedule_review(&mut core.memory, group, review_at);
+        self.memory.schedule_check(&mut core.memory, group, next_check_at);
         if !is_due {
             return;
         }
@@ -121,7 +125,7 @@ impl Replica {
             && !self.download.is_active()
             && let Some(leader) = self.raft.leader()
         {
-            let others = core.node_bytes() - self.counted.state;
+            let others = core.node_usage() - self.last_usage.state;
             let bytes = core.config.overcommit_bytes_max().saturating_sub(others);
             self.send_memory_message(core, now, leader, MemoryMessage::Stalled { bytes });
         }
@@ -133,7 +137,7 @@ impl Replica {
         if self.machine.bytes() > bytes || self.is_quarantined() || self.waits_to_apply() {
             return;
         }
-        if self.log_applied().0 > matched {
+        if self.last_applied_in_log().0 > matched {
             self.send_snapshot(core, node, now);
         } else if self.unapplied_count() == 0 && !core.persistence.is_full() {
             // A member accepts only a snapshot that is ahead of its log, so append an empty entry first.
@@ -145,9 +149,9 @@ impl Replica {
 
 /// Returns whether the replica at `i` has memory to accept more entries. Unapplied entries alone could fill it.
 #[inline]
-pub(crate) fn memory_fitness(host: &Host, i: usize) -> Fitness {
+pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
     let replica = &host.replicas[i];
-    if replica.is_stalled() || replica.memory.gate.is_paused && host.exceeds_in_flight(0) {
+    if replica.is_stalled() || replica.memory.apply_gate.is_paused && host.exceeds_in_flight(0) {
         Fitness::Exhausted
     } else if replica.lanes.is_saturated() || is_backlogged(host, replica) {
         Fitness::Saturated
@@ -164,10 +168,10 @@ fn is_backlogged(host: &Host, replica: &Replica) -> bool {
         && replica.backlog_bytes() > host.core.config.in_flight_bytes_max() / BACKLOG_LIMIT_DIVISOR
 }
 
-/// Returns the size to which an entry may grow the state; 0 if this node had reserved that much.
+/// Returns the state size limit that an entry carries; 0 if this node has already reserved memory for it.
 #[inline]
 fn unreserved_size(payload: &[u8], core: &Core) -> u64 {
     let Some(allowance) = GrowthLimitView::from_entry(payload) else { return 0 };
     let keeps = |then: u64| core.config.memory_max >= then - then / TOLERATED_LIMIT_DROP_DIVISOR;
-    if allowance.memory_of(core.config.node).is_some_and(keeps) { 0 } else { allowance.bytes_max }
+    if allowance.node_memory(core.config.node).is_some_and(keeps) { 0 } else { allowance.bytes_max }
 }

@@ -40,7 +40,7 @@ struct RequestSize {
     /// The bytes to reserve for commands, beyond the state's current size.
     headroom: u64,
     /// The bytes to reserve for incoming slots, beyond those already reserved for them.
-    for_imports: u64,
+    imports: u64,
     /// If incoming slots wait for memory: the smallest shortfall of any one slot, and their total shortfall, in bytes.
     deficit: Option<(u64, u64)>,
 }
@@ -100,8 +100,8 @@ impl Replica {
 
     fn reserve_for_commands(&mut self, core: &mut Core, now: Time, growth: u64) -> bool {
         let (size, has_new_members) = (self.machine.bytes(), self.sync_request_members(core));
-        let others = core.node_bytes().saturating_sub(self.counted.state);
-        let asking = self.requester();
+        let others = core.node_usage().saturating_sub(self.last_usage.state);
+        let asking = self.reserver_mut();
         asking.expire_needed_size(now, size);
         // Commands that waited for the members' answers are subject to a refusal of memory even if it has expired.
         let has_waited = std::mem::take(&mut asking.holds_commands);
@@ -125,16 +125,16 @@ impl Replica {
         // Clients retry deferred commands at once, so rate-limit proposals while the retries cannot succeed.
         let pause = asking.deferred_at().map(|at| at + Micros(REFUSAL_TTL.0 / 2));
         if let Some(until) = pause.filter(|&until| now < until && !self.is_multi_lane()) {
-            self.memory.schedule_review(&mut core.memory, self.group, until);
+            self.memory.schedule_check(&mut core.memory, self.group, until);
             return false;
         }
         if is_due || has_new_members {
-            let headroom = self.headroom(core) + 4 * growth + self.requester().extra;
-            let for_imports = self.slot_headroom(core);
-            self.request_memory(core, now, RequestSize { headroom, for_imports, deficit: None });
+            let headroom = self.memory_headroom(core) + 4 * growth + self.reserver_mut().headroom;
+            let imports = self.slot_headroom(core);
+            self.request_memory(core, now, RequestSize { headroom, imports, deficit: None });
         }
-        self.review_command_deferral(core, now);
-        let asking = self.requester();
+        self.update_command_deferral(core, now);
+        let asking = self.reserver_mut();
         let is_short = if asking.shortfall() > 0 {
             asking.refusal.is_none()
         } else {
@@ -145,20 +145,24 @@ impl Replica {
         !asking.holds_commands
     }
 
-    pub(super) fn requester(&mut self) -> &mut Reserver {
+    pub(super) fn reserver_mut(&mut self) -> &mut Reserver {
         self.memory.reserver.get_or_insert_default()
     }
 
-    /// Updates the request for the present term and members. Returns whether some member has not
-    /// been asked.
+    /// Updates the memory request for the current term and members. Returns whether some member has not been asked.
     fn sync_request_members(&mut self, core: &Core) -> bool {
         let term = self.raft.term();
         let members_of = self.logs_size_limits(core).then(|| self.raft.configuration_index());
         let asking = self.memory.reserver.get_or_insert_default();
         if asking.term != term || asking.config_index.is_some() != members_of.is_some() {
-            let Reserver { for_imports, needed, is_needed_size_known, .. } = **asking;
-            **asking =
-                Reserver { term, needed, is_needed_size_known, for_imports, ..Reserver::default() };
+            let Reserver { import_bytes, oom_size, is_needed_size_known, .. } = **asking;
+            **asking = Reserver {
+                term,
+                oom_size,
+                is_needed_size_known,
+                import_bytes,
+                ..Reserver::default()
+            };
         } else if asking.config_index == members_of && asking.request.number > 0 {
             return false;
         }
@@ -170,39 +174,40 @@ impl Replica {
     }
 
     /// The bytes that the group reserves ahead of use.
-    fn headroom(&self, core: &Core) -> u64 {
+    fn memory_headroom(&self, core: &Core) -> u64 {
         let each = core.config.memory_max / HEADROOM_DIVISOR / core.memory.node_replicas();
         each.min(HEADROOM_MAX) + self.machine.bytes() / HEADROOM_DIVISOR
     }
 
     fn slot_headroom(&self, core: &Core) -> u64 {
-        if self.slots.arriving().is_empty() { 0 } else { self.headroom(core) }
+        if self.slots.arriving_slots().is_empty() { 0 } else { self.memory_headroom(core) }
     }
 
     fn request_memory(&mut self, core: &mut Core, now: Time, extra: RequestSize) {
-        let (size, own, usual) = (self.machine.bytes(), core.config.node, self.headroom(core));
+        let (size, own, usual) =
+            (self.machine.bytes(), core.config.node, self.memory_headroom(core));
         let fence = (!self.is_multi_lane()).then(|| self.raft.last_index());
-        let asking = self.requester();
+        let asking = self.reserver_mut();
         asking.expire_needed_size(now, size);
-        let base = size + asking.for_imports;
+        let base = size + asking.import_bytes;
         // Request double, because a command may need more than it had used when it was aborted.
-        let for_command = asking.needed.map(|(least, _)| (least - size, 2 * (least - size)));
+        let for_command = asking.oom_size.map(|(least, _)| (least - size, 2 * (least - size)));
         let for_slots = extra.deficit.map(|(least, all)| (least, all + extra.headroom));
         let (least, needed) = for_command
             .or(for_slots)
             .map_or((0, 0), |(least, needed)| (base + least, base.saturating_add(needed)));
-        let wanted = base.saturating_add(extra.headroom).saturating_add(extra.for_imports);
-        let spares_keys = for_command.is_some()
+        let desired = base.saturating_add(extra.headroom).saturating_add(extra.imports);
+        let no_eviction = for_command.is_some()
             && !asking.is_worth_evicting(size)
             && core.peers.versions.in_force.rules().can_forbid_eviction();
         let number = core.next_id();
-        asking.request = Reserve { number, size, least, needed, wanted, fence, spares_keys };
+        asking.request = Reserve { number, size, least, needed, desired, fence, no_eviction };
         asking.wanted_size = size + extra.headroom.max(for_command.map_or(0, |(_, needed)| needed));
         asking.release_threshold = size.saturating_sub(usual);
         (asking.opened_at, asking.asked_at, asking.is_waiting) = (now, now, true);
         asking.is_for_command = for_command.is_some();
-        asking.offers.begin(now, wanted.max(needed), |node| node == own || core.peers.is_up(node));
-        if asking.offered_size > wanted.max(needed) {
+        asking.offers.begin(now, desired.max(needed), |node| node == own || core.peers.is_up(node));
+        if asking.offered_size > desired.max(needed) {
             asking.refusal = None;
         }
         asking.apply_offers();
@@ -213,7 +218,6 @@ impl Replica {
         self.arm_request_timer(core, now);
     }
 
-    /// Handles a member's answer to a memory request.
     pub(super) fn handle_offer(
         &mut self,
         core: &Core,
@@ -221,10 +225,10 @@ impl Replica {
         from: NodeId,
         offer: MemoryOffer,
     ) {
-        let other_states_bytes = core.node_bytes().saturating_sub(self.counted.state);
+        let other_states_bytes = core.node_usage().saturating_sub(self.last_usage.state);
         if let Some(asking) = &mut self.memory.reserver {
             asking.offers.record(now, from, offer, asking.request.number);
-            asking.maybe_finish(MemoryRefusal { at: now, other_states_bytes });
+            asking.maybe_finish_request(MemoryRefusal { at: now, other_states_bytes });
         }
     }
 
@@ -236,7 +240,7 @@ impl Replica {
         self.sync_request_members(core);
         let (group, has_commands) = (self.group, self.requests.has_commands());
         let resend = core.config.election_timeout.0 / RESENDS_PER_TIMEOUT;
-        let asking = self.requester();
+        let asking = self.reserver_mut();
         asking.holds_commands &= has_commands;
         if asking.holds_commands {
             // Two groups may deadlock, each holding on one node the memory that the other awaits. After a staggered
@@ -245,11 +249,13 @@ impl Replica {
             if !asking.is_waiting || now.since(asking.opened_at).0 < give_way_after {
                 return;
             }
-            (asking.needed, asking.holds_commands) = (None, false);
+            (asking.oom_size, asking.holds_commands) = (None, false);
         }
         // A rejected command is not retried, so stop reserving memory for it.
-        asking.needed.take_if(|(least, _)| asking.refusal.is_some() && *least > asking.size_limit);
-        asking.extra = 0;
+        asking
+            .oom_size
+            .take_if(|(least, _)| asking.refusal.is_some() && *least > asking.size_limit);
+        asking.headroom = 0;
         self.request_memory(core, now, RequestSize::default());
     }
 
@@ -257,7 +263,7 @@ impl Replica {
     pub(crate) fn forget_offer_of(&mut self, core: &Core, now: Time, node: NodeId) {
         self.memory.reservations.reset_request_ids(node);
         let (is_up, other_states_bytes) =
-            (core.peers.is_up(node), core.node_bytes() - self.counted.state);
+            (core.peers.is_up(node), core.node_usage() - self.last_usage.state);
         if let Some(asking) = &mut self.memory.reserver
             && asking.offers.forget(node, is_up)
         {
@@ -265,7 +271,7 @@ impl Replica {
             asking.config_index =
                 asking.config_index.map(|index| if is_up { Index(u64::MAX) } else { index });
             asking.refusal = None;
-            asking.maybe_finish(MemoryRefusal { at: now, other_states_bytes });
+            asking.maybe_finish_request(MemoryRefusal { at: now, other_states_bytes });
         }
     }
 
@@ -277,7 +283,7 @@ impl Replica {
             self.record_maxmemory_hit(core, now, excess);
         }
         let Some(asking) = self.memory.reserver.as_deref() else { return };
-        if stopped.is_some() || self.counted.state < asking.release_threshold {
+        if stopped.is_some() || self.last_usage.state < asking.release_threshold {
             self.adjust_reservation(core, now, stopped);
         }
     }
@@ -288,17 +294,18 @@ impl Replica {
             self.memory.reserver = None;
             return;
         }
-        let asking = self.requester();
+        let asking = self.reserver_mut();
         if let Some(MemoryNeed { bytes, is_size_known }) = stopped {
             // Request a minimum size, because recording the deferred command in its session also takes memory.
             let least = bytes.max(size + REQUEST_BYTES_MIN);
             // Keep the largest need, so that a smaller deferred command does not displace a larger one.
-            let earlier = asking.needed.filter(|_| asking.refusal.is_none()).map_or(0, |it| it.0);
+            let earlier = asking.oom_size.filter(|_| asking.refusal.is_none()).map_or(0, |it| it.0);
             if least >= earlier {
                 asking.is_needed_size_known = is_size_known;
             }
-            asking.needed = Some((least.max(earlier), now + RETRY_RESERVATION_TTL));
-            asking.extra = (2 * asking.extra).max(4 * (least - size)).min(core.config.memory_max);
+            asking.oom_size = Some((least.max(earlier), now + RETRY_RESERVATION_TTL));
+            asking.headroom =
+                (2 * asking.headroom).max(4 * (least - size)).min(core.config.memory_max);
             asking.fast_path_threshold = 0;
             self.arm_request_timer(core, now);
         } else if size < asking.release_threshold {
@@ -308,21 +315,22 @@ impl Replica {
 
     fn lower_reservation(&mut self, core: &mut Core, now: Time) {
         self.sync_request_members(core);
-        let headroom = self.headroom(core) + self.requester().extra;
-        let for_imports = self.slot_headroom(core);
-        self.request_memory(core, now, RequestSize { headroom, for_imports, deficit: None });
+        let headroom = self.memory_headroom(core) + self.reserver_mut().headroom;
+        let imports = self.slot_headroom(core);
+        self.request_memory(core, now, RequestSize { headroom, imports, deficit: None });
     }
 
     /// Resends the memory request to members that have not answered, and releases an expired reservation for a command.
     pub(super) fn review_memory_request(&mut self, core: &mut Core, now: Time) {
         let (timeout, size) = (core.config.election_timeout, self.machine.bytes());
-        let (other_states_bytes, term) = (core.node_bytes() - self.counted.state, self.raft.term());
+        let (other_states_bytes, term) =
+            (core.node_usage() - self.last_usage.state, self.raft.term());
         let proposes = self.is_leader() || self.is_multi_lane();
         self.memory.reserver.take_if(|asking| !proposes || asking.term != term);
         let Some(asking) = self.memory.reserver.as_deref_mut() else { return };
         if asking.is_waiting {
             asking.offers.exclude_silent(now, timeout);
-            asking.maybe_finish(MemoryRefusal { at: now, other_states_bytes });
+            asking.maybe_finish_request(MemoryRefusal { at: now, other_states_bytes });
         }
         if asking.is_waiting && now.since(asking.asked_at).0 >= timeout.0 / RESENDS_PER_TIMEOUT {
             asking.asked_at = now;
@@ -332,18 +340,18 @@ impl Replica {
                 self.send_memory_message(core, now, node, MemoryMessage::Ask(ask));
             }
         } else if asking.expire_needed_size(now, size) {
-            asking.extra = asking.extra.min(core.config.memory_max / HEADROOM_DIVISOR);
+            asking.headroom = asking.headroom.min(core.config.memory_max / HEADROOM_DIVISOR);
             self.lower_reservation(core, now);
         }
         self.arm_request_timer(core, now);
     }
 
     fn arm_request_timer(&mut self, core: &mut Core, now: Time) {
-        let asking = self.requester();
+        let asking = self.reserver_mut();
         let resend = now + Micros(core.config.election_timeout.0.div_ceil(RESENDS_PER_TIMEOUT));
-        let need_ends = asking.needed.map(|(_, until)| until).filter(|&until| until > now);
+        let need_ends = asking.oom_size.map(|(_, until)| until).filter(|&until| until > now);
         if let Some(at) = asking.is_waiting.then_some(resend).into_iter().chain(need_ends).min() {
-            self.memory.schedule_review(&mut core.memory, self.group, at);
+            self.memory.schedule_check(&mut core.memory, self.group, at);
         }
     }
 
@@ -358,7 +366,7 @@ impl Replica {
         let Some(asking) = asking else { return 0 };
         let is_in_use = asking.config_index.is_some() && self.unapplied_count() > 0;
         let taken = self.machine.bytes().max(if is_in_use { asking.size_limit } else { 0 });
-        offered.saturating_sub(taken + asking.for_imports)
+        offered.saturating_sub(taken + asking.import_bytes)
     }
 
     /// Reserves the `promised` total bytes for incoming slots. If slots wait for memory, `lacking` has the smallest
@@ -371,25 +379,25 @@ impl Replica {
         lacking: Option<(u64, u64)>,
     ) {
         if let Some(asking) =
-            self.memory.reserver.as_deref_mut().filter(|it| it.for_imports != promised)
+            self.memory.reserver.as_deref_mut().filter(|it| it.import_bytes != promised)
         {
-            asking.for_imports = promised;
+            asking.import_bytes = promised;
             asking.apply_offers();
         }
         if !self.is_leader() || promised == 0 && lacking.is_none() {
             return;
         }
         let has_new_members = self.sync_request_members(core);
-        let (room, usual) = (self.slot_capacity(), self.headroom(core));
+        let (room, usual) = (self.slot_capacity(), self.memory_headroom(core));
         let lacking = lacking.filter(|&(_, all)| all > room);
-        let asking = self.requester();
-        asking.for_imports = promised;
+        let asking = self.reserver_mut();
+        asking.import_bytes = promised;
         let may_ask = !asking.is_partial || now.since(asking.asked_at) >= REFUSAL_TTL;
         let is_low = lacking.is_some() || room < usual / 2;
         if has_new_members || is_low && may_ask && !asking.is_waiting {
-            let headroom = if asking.config_index.is_some() { usual + asking.extra } else { 0 };
-            let for_imports = usual + promised + lacking.map_or(0, |(_, all)| all);
-            self.request_memory(core, now, RequestSize { headroom, for_imports, deficit: lacking });
+            let headroom = if asking.config_index.is_some() { usual + asking.headroom } else { 0 };
+            let imports = usual + promised + lacking.map_or(0, |(_, all)| all);
+            self.request_memory(core, now, RequestSize { headroom, imports, deficit: lacking });
         }
     }
 

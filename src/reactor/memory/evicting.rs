@@ -16,9 +16,9 @@ use sunstar_base::{Micros, Time, WallTime};
 use sunstar_kv::{Evictable, EvictionGoal};
 use sunstar_wire::allowance::DataLimit;
 use sunstar_wire::movement::Order;
-use sunstar_wire::peer::Verdict;
+use sunstar_wire::peer::ReservationStatus;
 
-use super::surveying::advance_survey;
+use super::surveying::advance_eviction_poll;
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::memory::{Body, Quota, Shortfall};
@@ -34,7 +34,7 @@ const VICTIMS_MAX: usize = 4_096;
 const WORKING_MEMORY_DIVISOR: u64 = 16;
 
 /// How often a leader that has more to evict checks whether its last entry is applied.
-const RETRY_AFTER: Micros = Micros::from_millis(1);
+const APPLY_POLL_INTERVAL: Micros = Micros::from_millis(1);
 
 /// The divisor N: a node counts as full when less than 1/N of `maxmemory` is free.
 const NEARLY_FULL_DIVISOR: u64 = 1_024;
@@ -42,8 +42,8 @@ const NEARLY_FULL_DIVISOR: u64 = 1_024;
 /// Starts or continues eviction if the node exceeds its data limit. Runs before anything is proposed. `is_paused` means
 /// that a backup has paused writes.
 #[inline]
-pub(crate) fn evict(host: &mut Host, now: Time, is_paused: bool) {
-    if host.core.memory.pressure.review_at.is_some_and(|at| at <= now) {
+pub(crate) fn evict_if_needed(host: &mut Host, now: Time, is_paused: bool) {
+    if host.core.memory.pressure.eviction_check_at.is_some_and(|at| at <= now) {
         run_eviction(host, now, is_paused);
     }
 }
@@ -51,24 +51,24 @@ pub(crate) fn evict(host: &mut Host, now: Time, is_paused: bool) {
 #[inline(never)]
 fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
     let core = &mut host.core;
-    core.memory.pressure.review_at = None;
+    core.memory.pressure.eviction_check_at = None;
     let evicted = core.outbox.counters().evicted;
     if evicted > core.memory.pressure.evicted_keys.0 {
         core.memory.pressure.evicted_keys = (evicted, Some(now));
     }
     if std::mem::take(&mut core.memory.pressure.settings_changed) {
-        core.memory.pressure.node_survey.shortfall = None;
+        core.memory.pressure.node_eviction_poll.shortfall = None;
         for replica in &mut host.replicas {
             replica.memory.eviction = GroupEviction::default();
             replica.sync_eviction_policy(core, now);
             replica.update_usage(core);
         }
     }
-    advance_survey(host, now);
+    advance_eviction_poll(host, now);
     for i in 0..host.replicas.len() {
         propose_victims(host, now, i, is_paused);
         if host.replicas[i].memory.eviction.quota.is_some() {
-            host.core.memory.pressure.schedule_review(now + RETRY_AFTER);
+            host.core.memory.pressure.schedule_eviction_check(now + APPLY_POLL_INTERVAL);
         }
     }
 }
@@ -87,10 +87,10 @@ fn propose_victims(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     if may_choose && (replica.has_victims_in_flight() || replica.machine.is_suspended()) {
         return;
     }
-    // Drop an eviction quota that cannot be met now. It would be stale later, and the next survey sets a new one.
+    // Drop an eviction quota that cannot be met now. It would be stale later, and the next poll sets a new one.
     replica.memory.eviction = GroupEviction { last_proposal, ..GroupEviction::default() };
     let data = replica.machine.data_size().bytes;
-    let floor = quota.floor.max(replica.time.data_floor(now).unwrap_or(0));
+    let floor = quota.size_min.max(replica.time.data_floor(now).unwrap_or(0));
     let bytes = quota.bytes.min(data.saturating_sub(floor));
     if !may_choose || bytes == 0 {
         return;
@@ -122,78 +122,83 @@ impl Core {
         if (pressure.eviction_config, pressure.maxmemory) != new {
             ((pressure.eviction_config, pressure.maxmemory), pressure.settings_changed) =
                 (new, true);
-            pressure.schedule_review(Time(0));
+            pressure.schedule_eviction_check(Time(0));
         }
     }
 
     /// The bytes of data beyond which the node evicts.
     pub(super) fn data_limit(&self) -> u64 {
         let maxmemory = self.memory.pressure.maxmemory.unwrap_or(u64::MAX);
-        maxmemory.min(self.config.memory_max - self.margin())
+        maxmemory.min(self.config.memory_max - self.overhead())
     }
 
-    pub(super) const fn margin(&self) -> u64 {
+    pub(super) const fn overhead(&self) -> u64 {
         self.config.memory_max / WORKING_MEMORY_DIVISOR
     }
 
     /// Returns the node's data bytes, using the last reported values for other cores.
     pub(super) const fn node_data_bytes(&self) -> u64 {
-        self.usage.data + self.memory.share.other_cores().data
+        self.usage.data + self.memory.share.other_cores_usage().data_bytes
     }
 
-    pub(super) const fn node_evictable(&self) -> u64 {
-        self.usage.evictable + self.memory.share.other_cores().evictable
+    pub(super) const fn node_evictable_bytes(&self) -> u64 {
+        self.usage.evictable + self.memory.share.other_cores_usage().evictable
     }
 
     /// Returns the node's data bytes that the policy cannot evict. A key that is moving between groups counts once.
-    pub(super) const fn unevictable(&self) -> u64 {
-        let leaving = self.usage.pending_removal + self.memory.share.other_cores().pending_removal;
-        (self.node_data_bytes() - self.node_evictable()).saturating_sub(leaving)
+    pub(super) const fn unevictable_bytes(&self) -> u64 {
+        let leaving =
+            self.usage.pending_removal + self.memory.share.other_cores_usage().pending_removal;
+        (self.node_data_bytes() - self.node_evictable_bytes()).saturating_sub(leaving)
     }
 
-    /// Schedules a survey of the groups' sizes and coldest keys, if eviction may be needed.
+    /// Schedules a poll of the groups' sizes and coldest keys, if eviction may be needed.
     #[inline]
-    pub(super) fn schedule_survey(&mut self) {
+    pub(super) fn schedule_eviction_poll(&mut self) {
         if self.memory.pressure.eviction_config.is_some()
-            && let Some(at) = self.node_survey_at()
+            && let Some(at) = self.next_eviction_poll_at()
         {
-            self.memory.pressure.schedule_review(at);
+            self.memory.pressure.schedule_eviction_check(at);
         }
     }
 
-    /// Whether writes are refused for `maxmemory`.
     pub(super) fn is_at_maxmemory(&self) -> bool {
-        let is_reached = |limit| self.unevictable() >= limit - limit / NEARLY_FULL_DIVISOR;
+        let is_reached = |limit| self.unevictable_bytes() >= limit - limit / NEARLY_FULL_DIVISOR;
         self.memory.pressure.maxmemory.is_some_and(is_reached)
     }
 
     /// Whether eviction can free `lacks` bytes for a command that `needs` bytes in total, without evicting keys in use.
     fn can_evict_enough(&self, now: Time, [needs, lacks]: [u64; 2]) -> bool {
         let (spared, until) = self.memory.pressure.in_use_bytes;
-        let freeable = self.node_evictable().saturating_sub(if now < until { spared } else { 0 });
+        let freeable =
+            self.node_evictable_bytes().saturating_sub(if now < until { spared } else { 0 });
         let freeable = freeable.min(self.node_data_bytes().saturating_sub(self.eviction_floor()));
         freeable > 0 && lacks <= freeable && needs <= self.data_limit()
     }
 
     /// Returns the data size below which no command triggers eviction: `maxmemory` if that leaves working memory, else 0.
     fn eviction_floor(&self) -> u64 {
-        let leaves_room = |&limit: &u64| limit < self.config.memory_max - self.margin();
+        let leaves_room = |&limit: &u64| limit < self.config.memory_max - self.overhead();
         self.memory.pressure.maxmemory.filter(leaves_room).unwrap_or(0)
     }
 
     /// Requests eviction of `lacks` bytes for a command or slot that `needs` bytes in total. Returns the answer to the
     /// memory request, or `None` if eviction cannot free enough.
-    pub(super) fn evict_for(&mut self, now: Time, [needs, lacks]: [u64; 2]) -> Option<Verdict> {
+    pub(super) fn request_eviction(
+        &mut self,
+        now: Time,
+        [needs, lacks]: [u64; 2],
+    ) -> Option<ReservationStatus> {
         if !self.can_evict_enough(now, [needs, lacks]) {
             return None;
         }
         // With a nonzero `eviction_floor`, the data above it is already being evicted, so no request is needed.
         if lacks > 0 && self.eviction_floor() == 0 {
-            let shortfall = Shortfall { bytes: lacks, data: self.node_data_bytes() };
-            self.notify(now, BALANCER_CORE, Body::Shortfall(shortfall));
+            let shortfall = Shortfall { bytes: lacks, node_data_bytes: self.node_data_bytes() };
+            self.send_to(now, BALANCER_CORE, Body::Shortfall(shortfall));
         }
         let is_known = self.peers.versions.in_force.rules().surveys_leaders_for_eviction();
-        Some(if is_known { Verdict::Evicting } else { Verdict::Exhausted })
+        Some(if is_known { ReservationStatus::Evicting } else { ReservationStatus::Exhausted })
     }
 }
 
@@ -203,13 +208,13 @@ impl Replica {
     pub(super) fn sync_eviction_policy(&mut self, core: &Core, now: Time) {
         let rule = core.memory.pressure.eviction_config.map(|rule| (rule, self.raft.term()));
         let ahead = self.machine.wall_clock_offset();
-        let log_time = || WallTime(core.config.wall(now).0.saturating_sub_signed(ahead));
+        let log_time = || WallTime(core.config.clock(now).0.saturating_sub_signed(ahead));
         self.machine.set_eviction(rule, log_time);
     }
 
     fn has_victims_in_flight(&self) -> bool {
         let ((term, index), _) = self.memory.eviction.last_proposal;
-        term == self.raft.term() && index > self.log_applied().0
+        term == self.raft.term() && index > self.last_applied_in_log().0
     }
 
     /// The bytes of data that a quota or an entry in flight is about to evict.
@@ -225,32 +230,31 @@ impl Replica {
         }
         let pressure = &mut core.memory.pressure;
         let staying = self.machine.data_size().bytes.saturating_sub(self.evicting_bytes());
-        let bytes = quota.bytes.min(staying.saturating_sub(quota.floor));
+        let bytes = quota.bytes.min(staying.saturating_sub(quota.size_min));
         let may_evict = self.machine.rules().evicts_keys() && pressure.eviction_config.is_some();
         if bytes > 0 && may_evict && self.may_decide() {
             let earlier = self.memory.eviction.quota.unwrap_or(Quota { bytes: 0, ..quota });
             self.memory.eviction.quota = Some(Quota {
                 bytes: earlier.bytes + bytes,
-                floor: earlier.floor.min(quota.floor),
+                size_min: earlier.size_min.min(quota.size_min),
                 ..quota
             });
-            pressure.schedule_review(now);
+            pressure.schedule_eviction_check(now);
         }
     }
 
-    /// Takes a member's request to evict keys in cluster version 5, which names a size for the
-    /// whole state.
+    /// Handles a cluster version 5 eviction request, which gives a target size for the whole state machine.
     pub(super) fn shrink_to(&mut self, core: &mut Core, now: Time, state: u64) {
         let bytes = self.machine.bytes().saturating_sub(state);
-        let floor = self.machine.data_size().bytes.saturating_sub(bytes);
-        self.on_quota(core, now, Quota { group: self.group, bytes, floor, rank_min: 0 });
+        let size_min = self.machine.data_size().bytes.saturating_sub(bytes);
+        self.on_quota(core, now, Quota { group: self.group, bytes, size_min, rank_min: 0 });
     }
 
     /// Encodes an entry's state size limit (allowance), including the data bound that `maxmemory` or eviction imposes.
     pub(super) fn encode_size_limit(&self, core: &Core, now: Time, asking: &Reserver) -> Vec<u8> {
         if self.defers_eviction(core, now) && self.defers_at_maxmemory(core, asking) {
             let bytes_max =
-                (core.data_limit() + self.counted.data).saturating_sub(core.node_data_bytes());
+                (core.data_limit() + self.last_usage.data).saturating_sub(core.node_data_bytes());
             let bound = DataLimit {
                 bytes_max,
                 counts_persistent: true,
@@ -260,9 +264,11 @@ impl Replica {
             return asking.encode_frame(asking.size_limit, asking.rejects_excess(), Some(bound));
         }
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
-        let (kept, evictable) = (self.counted.data - self.counted.evictable, pressure.evictable());
-        let bytes_max =
-            pressure.maxmemory.map(|it| it.saturating_add(kept).saturating_sub(core.unevictable()));
+        let (kept, evictable) =
+            (self.last_usage.data - self.last_usage.evictable, pressure.evictable_keys());
+        let bytes_max = pressure
+            .maxmemory
+            .map(|it| it.saturating_add(kept).saturating_sub(core.unevictable_bytes()));
         if self.machine.rules().separates_working_memory() {
             let bound = bytes_max.map(|bytes_max| DataLimit {
                 bytes_max,
@@ -274,15 +280,15 @@ impl Replica {
         }
         // Cluster version 5 has one limit for data and working memory, and members do not report whether they evict. So
         // while the node exceeds its limit, data must not grow into working memory that is freed meanwhile.
-        let limited =
-            bytes_max.map(|it| size.saturating_add(it).saturating_sub(kept).max(self.counted.data));
+        let limited = bytes_max
+            .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data));
         if let Some(bytes_max) =
             limited.filter(|&it| it <= asking.size_limit && evictable != Evictable::All)
         {
             return asking.encode_frame(bytes_max, true, None);
         }
-        let free = core.config.memory_max.saturating_sub(core.node_bytes());
-        let needs = asking.needed.map(|(least, _)| least.saturating_sub(size));
+        let free = core.config.memory_max.saturating_sub(core.node_usage());
+        let needs = asking.oom_size.map(|(least, _)| least.saturating_sub(size));
         let evicts =
             needs.is_some_and(|it| core.can_evict_enough(now, [it, it.saturating_sub(free)]));
         asking.encode_frame(asking.size_limit, asking.rejects_excess() && !evicts, None)

@@ -22,31 +22,31 @@ use crate::state::memory::asking::{MaxmemoryHit, Reserver, SlotMoveWait};
 const SLOT_MOVE_TIMEOUT: Micros = Micros::from_millis(3_500);
 
 /// After a wait for slot moves has timed out, commands are rejected at once until none has lacked memory for this long.
-const COOLDOWN: Micros = Micros::from_secs(60);
+const MOVE_WAIT_COOLDOWN: Micros = Micros::from_secs(60);
 
 /// The divisor N: a node grants 1/N of its memory as extra capacity to slots that move between two of its own groups.
 const MEMORY_LOAN_DIVISOR: u64 = 16;
 
 impl Replica {
     /// Decides whether commands that exceed `--memory` or `maxmemory` are deferred for slot moves rather than rejected.
-    pub(super) fn review_command_deferral(&mut self, core: &Core, now: Time) {
+    pub(super) fn update_command_deferral(&mut self, core: &Core, now: Time) {
         if !self.memory.reserver.as_deref().is_some_and(Reserver::lacks_memory) {
             return;
         }
         let (size, has_spares) = (self.machine.bytes(), self.has_spare_nodes(core));
-        let (stage, moves) = (self.progress(core), self.has_moves(core));
+        let (stage, moves) = (self.move_status(core), self.has_moves(core));
         let renews_locks = self.machine.rules().renews_pipeline_locks();
-        let asking = self.requester();
+        let asking = self.reserver_mut();
         asking.maxmemory_hit.take_if(|it| now.since(it.at) >= RETRY_RESERVATION_TTL);
         // `needed` may be unset while a refusal is still valid, because it is cleared when a member reclaims memory.
-        let growth = asking.needed.map_or(0, |(least, _)| least.saturating_sub(size));
+        let growth = asking.oom_size.map_or(0, |(least, _)| least.saturating_sub(size));
         let lacks_room = asking.refusal.is_some()
             && asking.offers.memory_limits().all(|(_, memory)| is_small_growth(growth, memory));
         // A moving slot counts twice against `--memory` but once against `maxmemory`, so only spare nodes help the latter.
         let lacks_data = has_spares && asking.maxmemory_hit.is_some_and(|it| it.is_small_command);
         let waits = (lacks_room || lacks_data)
             && core.map.layout.is_automatic()
-            && renew_wait(asking, now, stage, moves || has_spares);
+            && extend_wait(asking, now, stage, moves || has_spares);
         if asking.refusal.is_some() {
             asking.awaits_slot_moves = waits && lacks_room;
         }
@@ -61,7 +61,7 @@ impl Replica {
     pub(super) fn record_maxmemory_hit(&mut self, core: &Core, now: Time, excess: u64) {
         let (limit, held) = match core.memory.pressure.maxmemory {
             _ if self.defers_eviction(core, now) => (core.data_limit(), core.node_data_bytes()),
-            Some(maxmemory) => (maxmemory, core.unevictable()),
+            Some(maxmemory) => (maxmemory, core.unevictable_bytes()),
             None => return,
         };
         let Some(asking) = self.memory.reserver.as_deref_mut() else { return };
@@ -84,21 +84,22 @@ impl Replica {
         let Some(asking) = self.memory.reserver.as_deref() else { return false };
         let is_gathered = matches!(core.map.layout, Layout::New | Layout::Gathered);
         pressure.eviction_config.is_some()
-            && pressure.evicted_keys.1.is_none_or(|at| now >= at + COOLDOWN)
+            && pressure.evicted_keys.1.is_none_or(|at| now >= at + MOVE_WAIT_COOLDOWN)
             && self.machine.rules().separates_working_memory()
             && self.has_spare_nodes(core)
-            && now < deadline(asking, now, self.progress(core), is_gathered || self.has_moves(core))
+            && now
+                < deadline(asking, now, self.move_status(core), is_gathered || self.has_moves(core))
     }
 
     /// Returns whether to defer a member's eviction request. Deferring starts a wait that times out unless slots move.
     pub(super) fn maybe_defer_quota(&mut self, core: &Core, now: Time) -> bool {
-        let stage = self.progress(core);
-        self.defers_eviction(core, now) && renew_wait(self.requester(), now, stage, true)
+        let stage = self.move_status(core);
+        self.defers_eviction(core, now) && extend_wait(self.reserver_mut(), now, stage, true)
     }
 
     /// Returns the map's epoch and the number of moving slots, which change whenever a migration progresses.
-    fn progress(&self, core: &Core) -> (u64, usize) {
-        (core.map.epoch, self.slots.arriving().len() + self.slots.leaving().len())
+    fn move_status(&self, core: &Core) -> (u64, usize) {
+        (core.map.epoch, self.slots.arriving_slots().len() + self.slots.leaving_slots().len())
     }
 
     fn has_moves(&self, core: &Core) -> bool {
@@ -148,15 +149,15 @@ const fn is_small_growth(growth: u64, limit: u64) -> bool {
     growth < limit / 2
 }
 
-/// Returns whether commands keep waiting for slots to move. Each new `stage` renews the wait, if moves `may_come`.
-fn renew_wait(asking: &mut Reserver, now: Time, progress: (u64, usize), may_come: bool) -> bool {
+/// Returns whether commands keep waiting for slots to move. New `progress` renews the wait if `may_come` is set.
+fn extend_wait(asking: &mut Reserver, now: Time, progress: (u64, usize), may_come: bool) -> bool {
     let until = deadline(asking, now, progress, may_come);
     asking.slot_move_wait = Some(SlotMoveWait { progress, until, last_shortage_at: now });
     now < until
 }
 
 fn deadline(asking: &Reserver, now: Time, stage: (u64, usize), may_come: bool) -> Time {
-    match asking.slot_move_wait.filter(|it| now < it.last_shortage_at + COOLDOWN) {
+    match asking.slot_move_wait.filter(|it| now < it.last_shortage_at + MOVE_WAIT_COOLDOWN) {
         Some(last) if last.progress == stage => last.until,
         // This group's moves have progressed, and other groups' slots may still be leaving the full member.
         Some(last) if last.progress.1 > 0 && now < last.until => now + SLOT_MOVE_TIMEOUT,

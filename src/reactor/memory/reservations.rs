@@ -7,7 +7,7 @@ use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::EntryKind;
 use sunstar_wire::allowance::GrowthLimitView;
 use sunstar_wire::movement::Order;
-use sunstar_wire::peer::{MemoryMessage, MemoryOffer, Reserve, Verdict};
+use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReservationStatus, Reserve};
 
 use crate::core::Core;
 use crate::messages::memory::MemoryDemand;
@@ -37,7 +37,7 @@ impl Replica {
         for entry in entries.filter(|entry| entry.kind == EntryKind::Command) {
             if let Some(allowance) = GrowthLimitView::from_entry(&entry.payload) {
                 self.memory.expects_size_limits = true;
-                if !self.lanes.is_stateless() && entry.index > self.log_applied().0 {
+                if !self.lanes.is_stateless() && entry.index > self.last_applied_in_log().0 {
                     let until = Expiry::Applied(entry.term, entry.index);
                     self.memory
                         .reservations
@@ -68,15 +68,15 @@ impl Replica {
             .iter()
             .position(|reservation| reservation.node == node)
             .unwrap_or_else(|| {
-                let (ask, verdict, round, wait) = Default::default();
+                let (ask, last_answer, round, reclaim_wait) = Default::default();
                 reservations.push(Reservation {
                     node,
                     term,
                     request: ask,
                     bytes: 0,
-                    verdict,
+                    last_answer,
                     round,
-                    wait,
+                    reclaim_wait,
                 });
                 reservations.len() - 1
             });
@@ -84,7 +84,7 @@ impl Replica {
         if (term, ask.number) < (reservation.term, reservation.request.number) {
             return;
         }
-        let ceiling = ask.wanted.max(ask.needed);
+        let ceiling = ask.desired.max(ask.needed);
         if reservation.bytes > ceiling {
             let later = Expiry::Time(now + core.config.heartbeat_interval);
             let until = ask.fence.map_or(later, |fence| Expiry::Applied(term, fence));
@@ -94,7 +94,7 @@ impl Replica {
         if (term, ask.number) > (reservation.term, reservation.request.number) {
             reservation.round = None;
         }
-        (reservation.term, reservation.request, reservation.verdict) = (term, ask, None);
+        (reservation.term, reservation.request, reservation.last_answer) = (term, ask, None);
         self.expire_reservations(core, now);
         let is_first = core.memory.waiting_groups.first().is_none_or(|&first| first == self.group);
         let mut lack = core.memory.share.demand;
@@ -104,7 +104,7 @@ impl Replica {
                 core.memory.waiting_groups.push(self.group);
             }
             // An immediate timer makes the core recompute its memory shortfall.
-            self.memory.schedule_review(&mut core.memory, self.group, now);
+            self.memory.schedule_check(&mut core.memory, self.group, now);
         }
     }
 
@@ -142,7 +142,7 @@ impl Replica {
         self.update_usage(core);
         let (ask, state) = (self.memory.reservations.by_node[at].request, self.machine.bytes());
         // The size that the state could reach if no other group had a reservation.
-        let limit = core.config.memory_max.saturating_sub(core.node_bytes() - state);
+        let limit = core.config.memory_max.saturating_sub(core.node_usage() - state);
         let ReservationTarget { required: must, desired } = target_sizes(&ask, limit, core);
         // Memory that was released for waiting groups must not be reserved again before those groups get it.
         let reservations = &self.memory.reservations;
@@ -161,33 +161,34 @@ impl Replica {
         reservation.bytes = reservation.bytes.max(bytes);
 
         // Before denying anything, redistribute the node's memory among its cores using fresh usage reports.
-        let is_short = bytes < ask.wanted.max(ask.needed);
+        let is_short = bytes < ask.desired.max(ask.needed);
         let round =
             is_short.then(|| *reservation.round.get_or_insert_with(|| core.request_rebalance()));
         let is_known = round.is_none_or(|round| core.memory.share.has_completed(round));
         let timeout = core.config.election_timeout.max(RECLAIM_TIMEOUT_MIN);
-        let wait = reservation.wait.filter(|&(_, lapses)| now < lapses);
+        let wait = reservation.reclaim_wait.filter(|&(_, lapses)| now < lapses);
         let until = wait.map_or(now + timeout, |(until, _)| until);
         let brief = core.config.heartbeat_interval;
         let verdict = if !is_known {
-            reservation.verdict
+            reservation.last_answer
         } else if bytes < must && bytes >= ask.least && now + timeout >= until + brief {
             // Stop waiting for other groups to release memory, because the request's minimum is met and may suffice.
-            Some(Verdict::Enough)
+            Some(ReservationStatus::Enough)
         } else if bytes < must && now < until {
-            Some(Verdict::Pending)
+            Some(ReservationStatus::Pending)
         } else if bytes < ask.needed {
             Some(shortage_verdict(core, now, &ask, if ask.least > limit { limit } else { bytes }))
         } else {
-            Some(Verdict::Enough)
+            Some(ReservationStatus::Enough)
         };
-        reservation.wait = if ask.needed == 0 {
+        reservation.reclaim_wait = if ask.needed == 0 {
             // A group that yields briefly requests nothing. If that reset its timeout, two groups could alternate forever.
             wait.map(|(until, lapses)| (until, lapses.min(now + brief)))
         } else {
-            (bytes < must && verdict != Some(Verdict::Enough)).then_some((until, now + timeout))
+            (bytes < must && verdict != Some(ReservationStatus::Enough))
+                .then_some((until, now + timeout))
         };
-        let is_news = std::mem::replace(&mut reservation.verdict, verdict) != verdict;
+        let is_news = std::mem::replace(&mut reservation.last_answer, verdict) != verdict;
         if reservation.is_open() {
             lack.needed = lack.needed.saturating_add(must.saturating_sub(bytes));
             lack.wanted_bytes =
@@ -196,9 +197,9 @@ impl Replica {
         let (node, memory) = (reservation.node, core.config.memory_max);
         self.memory.reservations.update_bytes();
         self.update_usage(core);
-        if verdict == Some(Verdict::Pending) {
+        if verdict == Some(ReservationStatus::Pending) {
             let again = now + core.config.heartbeat_interval;
-            self.memory.schedule_review(&mut core.memory, self.group, again);
+            self.memory.schedule_check(&mut core.memory, self.group, again);
         }
         let verdict = verdict.filter(|_| is_news)?;
         Some((node, MemoryOffer { number: ask.number, bytes, verdict, memory }))
@@ -206,7 +207,7 @@ impl Replica {
 
     /// Ends the reservations that no entry can use any more.
     pub(super) fn expire_reservations(&mut self, core: &mut Core, now: Time) {
-        let (applied, term) = self.log_applied();
+        let (applied, term) = self.last_applied_in_log();
         let Reservations { by_node: reservations, expiring, .. } = &mut self.memory.reservations;
         reservations.retain(|reservation| !reservation.has_expired(term));
         let mut next = None;
@@ -218,7 +219,7 @@ impl Replica {
             }
         });
         if let Some(at) = next {
-            self.memory.schedule_review(&mut core.memory, self.group, at);
+            self.memory.schedule_check(&mut core.memory, self.group, at);
         }
         self.memory.reservations.update_bytes();
         self.update_usage(core);
@@ -250,18 +251,18 @@ impl Replica {
 }
 
 /// Returns the verdict on a memory request that needs more than the available state size, `can_have`.
-fn shortage_verdict(core: &mut Core, now: Time, ask: &Reserve, can_have: u64) -> Verdict {
+fn shortage_verdict(core: &mut Core, now: Time, ask: &Reserve, can_have: u64) -> ReservationStatus {
     let [needs, lacks] = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
     // Do not reject a command that has no shortfall yet: its retry may run to completion, and then justify eviction.
-    let may_evict = !ask.spares_keys || lacks == 0;
-    may_evict.then(|| core.evict_for(now, [needs, lacks])).flatten().unwrap_or_else(|| {
+    let may_evict = !ask.no_eviction || lacks == 0;
+    may_evict.then(|| core.request_eviction(now, [needs, lacks])).flatten().unwrap_or_else(|| {
         core.record_memory_refusal(ask.needed.saturating_sub(ask.size));
-        Verdict::Exhausted
+        ReservationStatus::Exhausted
     })
 }
 
 fn target_sizes(ask: &Reserve, limit: u64, core: &Core) -> ReservationTarget {
-    let desired = ask.wanted.max(ask.needed).min(limit);
+    let desired = ask.desired.max(ask.needed).min(limit);
     let free = limit.saturating_sub(ask.size);
     let required = if ask.least <= limit {
         ask.needed.min(limit)

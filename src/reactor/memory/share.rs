@@ -3,7 +3,7 @@
 use sunstar_base::{CoreId, Micros, Time};
 
 use crate::core::Core;
-use crate::messages::memory::{Body, MemoryMessage, Portion, Summary, UsageBytes};
+use crate::messages::memory::{Body, CoreShare, CoreStats, MemoryMessage, UsageBytes};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::bank::divide;
 use crate::state::memory::share::BALANCER_CORE;
@@ -12,7 +12,7 @@ use crate::state::memory::share::BALANCER_CORE;
 const UNREPORTED_USAGE_DIVISOR: u64 = 64;
 
 /// The smallest change in a core's memory usage, in bytes, that is reported to the other cores.
-const CHANGE_MIN: u64 = 256;
+const USAGE_CHANGE_BYTES_MIN: u64 = 256;
 
 /// How long the measured size of the keys used by waiting commands stays valid. Those commands retry sooner.
 const IN_USE_REPORT_TTL: Micros = Micros::from_millis(200);
@@ -21,15 +21,16 @@ impl Core {
     fn memory_usage(&self) -> UsageBytes {
         let (held, replica_count) = (&self.usage, self.memory.replica_count);
         let reserved = if is_planted(PlantedBug::RoomPromisedTwice) { 0 } else { held.reserved };
-        let (state, incoming_snapshots, cow_images) =
+        let (state_bytes, incoming_snapshots, cow_images) =
             (held.state, held.incoming, self.memory.image_bytes);
-        let (data, evictable, pending_removal) = (held.data, held.evictable, held.pending_removal);
+        let (data_bytes, evictable, pending_removal) =
+            (held.data, held.evictable, held.pending_removal);
         UsageBytes {
-            state,
-            data,
+            state_bytes,
+            data_bytes,
             evictable,
             pending_removal,
-            total: state + reserved,
+            total: state_bytes + reserved,
             incoming_snapshots,
             cow_images,
             replica_count,
@@ -38,20 +39,20 @@ impl Core {
 
     /// Returns the core's memory share for the status. It covers the core's states unless the node exceeds its limit.
     pub(crate) fn displayed_share(&self) -> u64 {
-        let has_room = self.node_bytes() <= self.config.memory_max;
-        self.portion().displayed_bytes.max(if has_room { self.usage.state } else { 0 })
+        let has_room = self.node_usage() <= self.config.memory_max;
+        self.budget().displayed_bytes.max(if has_room { self.usage.state } else { 0 })
     }
 
     /// The bytes that the core may reserve beyond what it holds.
     pub(super) fn reservable_bytes(&self) -> u64 {
-        let bytes = if self.is_only_core() { self.config.memory_max } else { self.portion().bytes };
+        let bytes = if self.is_only_core() { self.config.memory_max } else { self.budget().bytes };
         bytes.saturating_sub(self.memory_usage().total)
     }
 
-    /// By how many bytes the core's states may grow through entries for which nothing was reserved.
+    /// Returns the bytes by which the core's state machines may still grow through entries without a reservation.
     pub(super) fn overcommit_headroom(&self) -> u64 {
         let alone = self.is_only_core().then(|| self.config.overcommit_bytes_max());
-        alone.unwrap_or(self.portion().state_bytes_max).saturating_sub(self.usage.state)
+        alone.unwrap_or(self.budget().state_bytes_max).saturating_sub(self.usage.state)
     }
 
     /// Whether the node's memory has been divided among its cores, which happens once all have loaded their logs.
@@ -64,14 +65,14 @@ impl Core {
         if self.is_only_core() {
             self.memory.share.demand.needed > 0
         } else {
-            self.portion().is_contended
+            self.budget().is_contended
         }
     }
 
     /// Whether writes that need memory are rejected: the node exceeds its limit, has less free than the last rejected
     /// request needed, or is at `maxmemory`.
     pub(crate) fn is_out_of_memory(&self) -> bool {
-        let Some(free) = self.config.memory_max.checked_sub(self.node_bytes()) else { return true };
+        let Some(free) = self.config.memory_max.checked_sub(self.node_usage()) else { return true };
         self.memory.share.refused_bytes.is_some_and(|bytes| free < bytes) || self.is_at_maxmemory()
     }
 
@@ -87,8 +88,8 @@ impl Core {
         self.config.smp == 1
     }
 
-    const fn portion(&self) -> &Portion {
-        &self.memory.share.portion
+    const fn budget(&self) -> &CoreShare {
+        &self.memory.share.allotment
     }
 
     /// Requests a new round of memory redistribution among the cores, and returns its number. A single-core node has no
@@ -110,7 +111,7 @@ impl Core {
     }
 
     /// Requests a memory redistribution if this core's usage has changed enough, and starts one that is due.
-    pub(super) fn review_share(&mut self, now: Time) {
+    pub(super) fn maybe_rebalance_memory(&mut self, now: Time) {
         if self.memory.share.refused_bytes.is_some() && !self.is_out_of_memory() {
             self.memory.share.refused_bytes = None;
         }
@@ -131,41 +132,42 @@ impl Core {
     }
 
     fn should_report_usage(&self) -> bool {
-        let (usage, Summary { usage: told, demand }) =
+        let (usage, CoreStats { usage: told, demand }) =
             (self.memory_usage(), self.memory.share.last_report);
         // Report when a shortage begins or ends, so that the other cores start or stop releasing memory.
         let needs = self.memory.share.demand.needed > 0;
         let is_settled = self.memory.share.has_completed(self.memory.share.reports_sent);
-        if is_settled && needs != (demand.needed > 0 && self.portion().is_contended) {
+        if is_settled && needs != (demand.needed > 0 && self.budget().is_contended) {
             return true;
         }
         if usage == told {
             return false;
         }
         let smp = u64::from(self.config.smp);
-        let much_of = |limit: u64| (limit / UNREPORTED_USAGE_DIVISOR / smp).max(CHANGE_MIN);
+        let much_of =
+            |limit: u64| (limit / UNREPORTED_USAGE_DIVISOR / smp).max(USAGE_CHANGE_BYTES_MIN);
         // The closer usage is to a limit, the smaller the change that must be reported.
-        let near =
-            |limit: u64, total| (limit.abs_diff(total) / 2 / smp).clamp(CHANGE_MIN, much_of(limit));
+        let near = |limit: u64, total| {
+            (limit.abs_diff(total) / 2 / smp).clamp(USAGE_CHANGE_BYTES_MIN, much_of(limit))
+        };
         let (memory, limit) = (self.config.memory_max, self.data_limit());
         let (much, kept) =
-            (much_of(memory), |it: UsageBytes| it.data - it.evictable - it.pending_removal);
-        usage.state.abs_diff(told.state) >= near(memory, self.node_bytes())
-            || usage.data.abs_diff(told.data) >= near(limit, self.node_data_bytes())
-            || kept(usage).abs_diff(kept(told)) >= near(limit, self.unevictable())
+            (much_of(memory), |it: UsageBytes| it.data_bytes - it.evictable - it.pending_removal);
+        usage.state_bytes.abs_diff(told.state_bytes) >= near(memory, self.node_usage())
+            || usage.data_bytes.abs_diff(told.data_bytes) >= near(limit, self.node_data_bytes())
+            || kept(usage).abs_diff(kept(told)) >= near(limit, self.unevictable_bytes())
             || (usage.evictable == 0) != (told.evictable == 0)
             || usage.incoming_snapshots.abs_diff(told.incoming_snapshots) >= much
             || usage.cow_images.abs_diff(told.cow_images) >= much
-            || usage.total < told.total && self.portion().is_contended
+            || usage.total < told.total && self.budget().is_contended
     }
 
-    /// Handles another core's message about memory.
     pub(crate) fn handle_memory_message(&mut self, now: Time, from: CoreId, body: &MemoryMessage) {
         self.dispatch_memory_message(now, from, body.0.clone());
     }
 
     /// Sends a message about memory to a core, which may be this one.
-    pub(super) fn notify(&mut self, now: Time, to: CoreId, body: Body) {
+    pub(super) fn send_to(&mut self, now: Time, to: CoreId, body: Body) {
         if to == self.config.core {
             self.dispatch_memory_message(now, to, body);
         } else {
@@ -179,17 +181,17 @@ impl Core {
             Body::RebalanceRequest => self.memory.share.balancer.request_round(),
             Body::CollectUsage => self.memory.share.report_requested = true,
             Body::UsageReport(tally) => self.handle_usage_report(now, from, tally),
-            Body::AssignedShare(portion) => self.set_portion(portion),
+            Body::AssignedShare(portion) => self.set_memory_allotment(portion),
             Body::Shortfall(shortfall) => self.record_shortfall(shortfall),
-            Body::EvictionSurvey => {
-                pressure.survey_requested = true;
-                pressure.schedule_review(now);
+            Body::EvictionPoll => {
+                pressure.eviction_poll_requested = true;
+                pressure.schedule_eviction_check(now);
             }
             Body::EvictionReports(reports) => self.on_reports(now, from, reports),
             Body::EvictionQuotas(quotas, spared) => {
                 (pressure.quotas, pressure.in_use_bytes) =
                     (quotas, (spared, now + IN_USE_REPORT_TTL));
-                pressure.schedule_review(now);
+                pressure.schedule_eviction_check(now);
             }
         }
     }
@@ -197,23 +199,23 @@ impl Core {
     fn report_usage(&mut self, now: Time) {
         let usage = self.memory_usage();
         let share = &mut self.memory.share;
-        share.portion.bytes = share.portion.bytes.min(usage.total);
-        let tally = Summary { usage, demand: share.demand };
+        share.allotment.bytes = share.allotment.bytes.min(usage.total);
+        let tally = CoreStats { usage, demand: share.demand };
         (share.last_report, share.reports_sent) = (tally, share.reports_sent + 1);
-        self.notify(now, BALANCER_CORE, Body::UsageReport(tally));
+        self.send_to(now, BALANCER_CORE, Body::UsageReport(tally));
     }
 
-    fn handle_usage_report(&mut self, now: Time, from: CoreId, tally: Summary) {
+    fn handle_usage_report(&mut self, now: Time, from: CoreId, tally: CoreStats) {
         let Some(tallies) = self.memory.share.balancer.add(now, from, tally) else { return };
         let portions = divide(&tallies, self.config.memory_max, self.config.overcommit_bytes_max());
         for (portion, core) in portions.into_iter().zip((0..).map(CoreId)) {
-            self.notify(now, core, Body::AssignedShare(portion));
+            self.send_to(now, core, Body::AssignedShare(portion));
         }
     }
 
-    const fn set_portion(&mut self, portion: Portion) {
+    const fn set_memory_allotment(&mut self, portion: CoreShare) {
         let share = &mut self.memory.share;
-        (share.portion, share.completed_rounds, share.has_new_memory) =
+        (share.allotment, share.completed_rounds, share.has_new_memory) =
             (portion, share.reports_sent, true);
     }
 
@@ -224,8 +226,8 @@ impl Core {
 
     /// Returns the memory budget of this core's copy-on-write images. Cores share a deficit in proportion to their use.
     pub(crate) fn image_budget(&self) -> u64 {
-        let (others, own) = (self.memory.share.other_cores(), self.memory.image_bytes);
-        let taken = self.node_bytes() + self.usage.incoming + others.incoming_snapshots;
+        let (others, own) = (self.memory.share.other_cores_usage(), self.memory.image_bytes);
+        let taken = self.node_usage() + self.usage.incoming + others.incoming_snapshots;
         let room = self.footprint_max().saturating_sub(taken);
         let room = room.max(self.config.memory_max / IMAGE_BUDGET_DIVISOR);
         let part =

@@ -9,8 +9,8 @@ use crate::effects::Effects;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// Without a snapshot, all groups together may shrink by the node's memory divided by this, and
-/// each by half of its size. So a snapshot costs no more than twice what was freed.
+/// The divisor N: before a snapshot is forced, all groups together may shrink by 1/N of the node's memory, and each by
+/// half of its size. So a snapshot costs at most twice the freed bytes.
 const SHRINK_THRESHOLD_DIVISOR: u64 = 4;
 
 /// The fewest freed bytes that are worth a snapshot.
@@ -20,8 +20,10 @@ impl Replica {
     /// Updates the state's peak size, and queues a snapshot if the state has shrunk far below it.
     #[inline]
     pub(super) fn track_peak_size(&mut self, core: &mut Core) {
-        self.memory.peak_bytes = self.memory.peak_bytes.max(self.counted.state);
-        if self.memory.peak_bytes - self.counted.state > SHRINK_BYTES_MIN && self.has_shrunk(core) {
+        self.memory.peak_bytes = self.memory.peak_bytes.max(self.last_usage.state);
+        if self.memory.peak_bytes - self.last_usage.state > SHRINK_BYTES_MIN
+            && self.has_shrunk(core)
+        {
             core.memory.shrunk_groups.insert(self.group);
         }
     }
@@ -29,14 +31,15 @@ impl Replica {
     fn has_shrunk(&self, core: &Core) -> bool {
         let each = core.config.memory_max / SHRINK_THRESHOLD_DIVISOR / core.memory.node_replicas();
         let each = each.min(core.config.base_log_bytes());
-        self.memory.peak_bytes.saturating_sub(self.counted.state) > each.max(self.counted.state / 2)
+        self.memory.peak_bytes.saturating_sub(self.last_usage.state)
+            > each.max(self.last_usage.state / 2)
     }
 }
 
 /// Begins a snapshot of a state that has shrunk, if there is one.
 pub(crate) fn snapshot_shrunk_state(host: &mut Host, effects: &mut Effects) {
     while let Some(group) = host.core.memory.shrunk_groups.pop_first() {
-        let Some(i) = host.position(group).filter(|&i| host.may_snapshot(i)) else { continue };
+        let Some(i) = host.index_of(group).filter(|&i| host.may_snapshot(i)) else { continue };
         let replica = &mut host.replicas[i];
         if !replica.has_shrunk(&host.core) {
             continue;
@@ -45,7 +48,7 @@ pub(crate) fn snapshot_shrunk_state(host: &mut Host, effects: &mut Effects) {
             // `track_peak_size` queues the group again the next time that its replica runs.
             continue;
         }
-        replica.memory.peak_bytes = replica.counted.state;
+        replica.memory.peak_bytes = replica.last_usage.state;
         if replica.durable.snapshot_index() < replica.applied_in_lane(group) {
             return host.core.start_compaction(replica, effects);
         }

@@ -19,118 +19,121 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::memory::{Body, Quota, Report, Shortfall};
 use crate::replica::Replica;
-use crate::state::memory::pressure::Survey;
-use crate::state::memory::quotas::{EvictionLimits, quotas};
+use crate::state::memory::pressure::EvictionPoll;
+use crate::state::memory::quotas::{EvictionLimits, compute};
 use crate::state::memory::share::BALANCER_CORE;
 
-/// The minimum interval between two eviction surveys. It is usually longer than an entry takes to commit.
-const SURVEY_PAUSE: Micros = Micros::from_millis(5);
+/// The minimum interval between two eviction polls. It is usually longer than an entry takes to commit.
+const POLL_INTERVAL: Micros = Micros::from_millis(5);
 
-/// The total number of keys that a node's groups sample for one eviction survey.
+/// The total number of keys that a node's groups sample for one eviction poll.
 const SAMPLED_KEYS: u64 = 128;
 
-/// The divisor N: an eviction survey waits 1/N of an election timeout for a leader's answer.
-const SURVEY_TIMEOUT_DIVISOR: u64 = 4;
+/// The divisor N: an eviction poll waits 1/N of an election timeout for a leader's answer.
+const POLL_TIMEOUT_DIVISOR: u64 = 4;
 
-/// Advances the eviction survey: queries the groups' leaders, reports to core 0, and forwards eviction quotas.
-pub(super) fn advance_survey(host: &mut Host, now: Time) {
+/// Advances the eviction poll: queries the groups' leaders, reports to core 0, and forwards eviction quotas.
+pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
     let (core, replicas) = (&mut host.core, &mut host.replicas);
-    core.maybe_begin_node_survey(now);
-    if std::mem::take(&mut core.memory.pressure.survey_requested) {
-        let deadline = now + Micros(core.config.election_timeout.0 / SURVEY_TIMEOUT_DIVISOR);
+    core.maybe_start_eviction_poll(now);
+    if std::mem::take(&mut core.memory.pressure.eviction_poll_requested) {
+        let deadline = now + Micros(core.config.election_timeout.0 / POLL_TIMEOUT_DIVISOR);
         let (number, pending, reports) = (core.next_id(), Vec::new(), Vec::new());
-        core.memory.pressure.survey = Some(Survey { number, deadline, pending, reports });
-        for replica in replicas.iter_mut().filter(|it| it.counted.data > 0) {
-            replica.survey_leader(core, now, number);
+        core.memory.pressure.poll = Some(EvictionPoll { number, deadline, pending, reports });
+        for replica in replicas.iter_mut().filter(|it| it.last_usage.data > 0) {
+            replica.poll_leader_for_eviction(core, now, number);
         }
     }
-    let is_over = |survey: &mut Survey| survey.pending.is_empty() || survey.deadline <= now;
-    if let Some(Survey { pending, mut reports, .. }) = core.memory.pressure.survey.take_if(is_over)
+    let is_over = |survey: &mut EvictionPoll| survey.pending.is_empty() || survey.deadline <= now;
+    if let Some(EvictionPoll { pending, mut reports, .. }) =
+        core.memory.pressure.poll.take_if(is_over)
     {
         let silent = replicas.iter().filter(|it| pending.contains(&it.group));
         reports.extend(silent.map(Replica::unconfirmed_report));
-        core.notify(now, BALANCER_CORE, Body::EvictionReports(reports));
-    } else if let Some(deadline) =
-        core.memory.pressure.survey.as_ref().map(|survey| survey.deadline)
+        core.send_to(now, BALANCER_CORE, Body::EvictionReports(reports));
+    } else if let Some(deadline) = core.memory.pressure.poll.as_ref().map(|survey| survey.deadline)
     {
-        core.memory.pressure.schedule_review(deadline);
+        core.memory.pressure.schedule_eviction_check(deadline);
     }
     for quota in std::mem::take(&mut host.core.memory.pressure.quotas) {
-        if let Some(i) = host.position(quota.group) {
+        if let Some(i) = host.index_of(quota.group) {
             host.replicas[i].forward_quota(&mut host.core, now, quota);
         }
     }
 }
 
 impl Core {
-    /// On core 0: returns when the next eviction survey starts, if one is needed.
-    pub(super) fn node_survey_at(&self) -> Option<Time> {
+    /// On core 0: returns when the next poll for eviction candidates starts, if one is needed.
+    pub(super) fn next_eviction_poll_at(&self) -> Option<Time> {
         let pressure = &self.memory.pressure;
-        let is_idle = self.config.core == BALANCER_CORE && pressure.node_survey.pending_cores == 0;
-        let has_excess = || self.node_evictable() > 0 && self.node_data_bytes() > self.data_limit();
-        (is_idle && (pressure.node_survey.shortfall.is_some() || has_excess()))
-            .then_some(pressure.node_survey.next_at)
+        let is_idle =
+            self.config.core == BALANCER_CORE && pressure.node_eviction_poll.pending_cores == 0;
+        let has_excess =
+            || self.node_evictable_bytes() > 0 && self.node_data_bytes() > self.data_limit();
+        (is_idle && (pressure.node_eviction_poll.shortfall.is_some() || has_excess()))
+            .then_some(pressure.node_eviction_poll.next_poll_at)
     }
 
-    fn maybe_begin_node_survey(&mut self, now: Time) {
-        if self.node_survey_at().is_some_and(|at| at <= now) {
-            let node_survey = &mut self.memory.pressure.node_survey;
+    fn maybe_start_eviction_poll(&mut self, now: Time) {
+        if self.next_eviction_poll_at().is_some_and(|at| at <= now) {
+            let node_survey = &mut self.memory.pressure.node_eviction_poll;
             (node_survey.current_shortfall, node_survey.pending_cores) =
                 (node_survey.shortfall.take(), self.config.smp);
             for core in 0..self.config.smp {
-                self.notify(now, CoreId(core), Body::EvictionSurvey);
+                self.send_to(now, CoreId(core), Body::EvictionPoll);
             }
         }
     }
 
     /// On core 0: notes that a command waits for keys to be evicted.
     pub(super) fn record_shortfall(&mut self, shortfall: Shortfall) {
-        let largest = &mut self.memory.pressure.node_survey.shortfall;
+        let largest = &mut self.memory.pressure.node_eviction_poll.shortfall;
         *largest = largest.filter(|it| it.bytes > shortfall.bytes).or(Some(shortfall));
     }
 
     /// On core 0: takes the reports of one core's groups, and decides the quotas once all cores
     /// have reported.
     pub(super) fn on_reports(&mut self, now: Time, from: CoreId, reports: Vec<Report>) {
-        let node_survey = &mut self.memory.pressure.node_survey;
+        let node_survey = &mut self.memory.pressure.node_eviction_poll;
         node_survey.reports.push((from, reports));
         node_survey.pending_cores -= 1;
         if node_survey.pending_cores > 0 {
             return;
         }
-        node_survey.next_at = now + SURVEY_PAUSE;
+        node_survey.next_poll_at = now + POLL_INTERVAL;
         let (shortfall, by_core) =
             (node_survey.current_shortfall.take(), std::mem::take(&mut node_survey.reports));
         let all: Vec<&Report> = by_core.iter().flat_map(|(_, reports)| reports).collect();
         let samples = self.memory.pressure.eviction_config.map_or(1, |rule| rule.samples.into());
-        let limits = EvictionLimits { limit: self.data_limit(), margin: self.margin(), samples };
-        let quotas = quotas(&all, limits, shortfall);
+        let limits =
+            EvictionLimits { limit: self.data_limit(), headroom: self.overhead(), samples };
+        let quotas = compute(&all, limits, shortfall);
         let spared = all.iter().map(|it| it.in_use).fold(0, u64::saturating_add);
         for (core, reports) in &by_core {
             let own =
                 quotas.iter().filter(|quota| reports.iter().any(|it| it.group == quota.group));
-            self.notify(now, *core, Body::EvictionQuotas(own.copied().collect(), spared));
+            self.send_to(now, *core, Body::EvictionQuotas(own.copied().collect(), spared));
         }
     }
 
-    /// Records a leader's answer to the eviction survey with ID `number`.
+    /// Records a leader's answer to the eviction poll with ID `number`.
     pub(super) fn handle_leader_report(&mut self, now: Time, number: u64, report: Report) {
         let pressure = &mut self.memory.pressure;
-        let Some(survey) = pressure.survey.as_mut().filter(|it| it.number == number) else {
+        let Some(survey) = pressure.poll.as_mut().filter(|it| it.number == number) else {
             return;
         };
         if let Some(at) = survey.pending.iter().position(|&group| group == report.group) {
             survey.pending.swap_remove(at);
             survey.reports.push(report);
             if survey.pending.is_empty() {
-                pressure.schedule_review(now);
+                pressure.schedule_eviction_check(now);
             }
         }
     }
 }
 
 impl Replica {
-    fn survey_leader(&mut self, core: &mut Core, now: Time, number: u64) {
+    fn poll_leader_for_eviction(&mut self, core: &mut Core, now: Time, number: u64) {
         let is_there = |&node: &NodeId| node == core.config.node || core.peers.is_up(node);
         let report = match self.raft.leader().filter(is_there).filter(|_| self.is_hosted()) {
             None => Some(self.unconfirmed_report()),
@@ -138,12 +141,12 @@ impl Replica {
                 Some(self.legacy_eviction_report(core, now))
             }
             Some(leader) => {
-                core.memory.pressure.survey.iter_mut().for_each(|it| it.pending.push(self.group));
+                core.memory.pressure.poll.iter_mut().for_each(|it| it.pending.push(self.group));
                 self.send_memory_message(core, now, leader, MemoryMessage::Survey { number });
                 None
             }
         };
-        if let Some(survey) = &mut core.memory.pressure.survey {
+        if let Some(survey) = &mut core.memory.pressure.poll {
             survey.reports.extend(report);
         }
     }
@@ -151,25 +154,31 @@ impl Replica {
     /// The report for a group whose leader does not answer. Any of its data may be gone by now, so
     /// no key is evicted on its account.
     fn unconfirmed_report(&self) -> Report {
-        let data = self.counted.data;
-        Report { group: self.group, data, uncertain: data, ..Report::default() }
+        let size = self.last_usage.data;
+        Report { group: self.group, size, unconfirmed: size, ..Report::default() }
     }
 
-    /// The report for a group in cluster version 5, whose leader may run a program that answers no survey. No member
-    /// knows all reads, so groups evict in proportion to their sizes.
+    /// The report for a group in cluster version 5, whose leader may run a program that answers no eviction poll. No
+    /// member knows all reads, so groups evict in proportion to their sizes.
     fn legacy_eviction_report(&mut self, core: &Core, now: Time) -> Report {
-        let report = Report { ranks: Vec::new(), ..self.own_report(core, now) };
+        let report = Report { sample: Vec::new(), ..self.own_report(core, now) };
         let each = report.evictable.div_ceil(SAMPLED_KEYS);
-        Report { ranks: (0..SAMPLED_KEYS).map(|tie| (RANK_MIN + tie, each)).collect(), ..report }
+        Report { sample: (0..SAMPLED_KEYS).map(|tie| (RANK_MIN + tie, each)).collect(), ..report }
     }
 
-    /// On a leader: answers a member's eviction survey with the group's sizes and the coldness of sampled keys.
-    pub(super) fn answer_survey(&mut self, core: &mut Core, now: Time, node: NodeId, number: u64) {
+    /// On a leader: answers a member's eviction poll with the group's sizes and the coldness of sampled keys.
+    pub(super) fn answer_poll(&mut self, core: &mut Core, now: Time, node: NodeId, number: u64) {
         if !self.may_decide() {
             return;
         }
-        let Report { data, uncertain: unsure, evictable, in_use: spared, ranks, .. } =
-            self.own_report(core, now);
+        let Report {
+            size: data,
+            unconfirmed: unsure,
+            evictable,
+            in_use: spared,
+            sample: ranks,
+            ..
+        } = self.own_report(core, now);
         let words = ranks.into_iter().flat_map(<[u64; 2]>::from);
         let ranks = &words.flat_map(u64::to_le_bytes).collect::<Vec<_>>();
         let report = MemoryMessage::Report { number, data, unsure, evictable, spared, ranks };
@@ -179,33 +188,33 @@ impl Replica {
     fn own_report(&mut self, core: &Core, now: Time) -> Report {
         let (data, going, time) =
             (self.machine.data_size(), self.evicting_bytes(), self.log_time(core, now));
-        let evictable = data.evictable(core.memory.pressure.evictable());
+        let evictable = data.evictable(core.memory.pressure.evictable_keys());
         self.memory.eviction.sampled_ranks.take_if(|(_, until)| *until <= now);
         let (ranks, _) = self.memory.eviction.sampled_ranks.get_or_insert_with(|| {
             // Each key of the node is about as likely to be sampled, whichever group has it.
             let count =
-                SAMPLED_KEYS.saturating_mul(evictable).div_ceil(core.node_evictable().max(1));
+                SAMPLED_KEYS.saturating_mul(evictable).div_ceil(core.node_evictable_bytes().max(1));
             let count = usize::try_from(count.min(SAMPLED_KEYS)).expect("they are few");
-            (scale_samples(self.machine.sample_ranks(count, time), evictable), now + SURVEY_PAUSE)
+            (scale_samples(self.machine.sample_ranks(count, time), evictable), now + POLL_INTERVAL)
         });
         Report {
             group: self.group,
-            data: data.bytes.saturating_sub(going),
-            uncertain: self.machine.pending_removal_bytes(),
+            size: data.bytes.saturating_sub(going),
+            unconfirmed: self.machine.pending_removal_bytes(),
             evictable: evictable.saturating_sub(going),
             in_use: self.machine.protected_bytes(time),
-            ranks: ranks.clone(),
+            sample: ranks.clone(),
         }
     }
 
     fn forward_quota(&mut self, core: &mut Core, now: Time, quota: Quota) {
         let Some(leader) = self.raft.leader() else { return };
-        let Quota { bytes, floor: data, rank_min, .. } = quota;
+        let Quota { bytes, size_min: data, rank_min, .. } = quota;
         let message = if core.peers.versions.in_force.rules().surveys_leaders_for_eviction() {
             MemoryMessage::Evict { bytes, data, rank_min }
         } else {
             MemoryMessage::Shrink {
-                bytes: self.counted.state.saturating_sub(self.counted.data) + data,
+                bytes: self.last_usage.state.saturating_sub(self.last_usage.data) + data,
             }
         };
         self.send_memory_message(core, now, leader, message);

@@ -12,7 +12,6 @@ use crate::replica::Replica;
 /// How often unused reservations are reclaimed while any group waits for memory.
 const RECLAIM_INTERVAL: Micros = Micros::from_millis(20);
 
-/// Passes another member's message about memory to the replica at `i`.
 pub(crate) fn deliver_memory_message(
     host: &mut Host,
     now: Time,
@@ -29,7 +28,7 @@ pub(crate) fn deliver_memory_message(
 
 /// Resumes the memory requests and stalled replicas that wait for memory or a timer. Runs before any proposal.
 #[inline]
-pub(crate) fn review_memory(host: &mut Host, now: Time) {
+pub(crate) fn resume_memory_waiters(host: &mut Host, now: Time) {
     let memory = &mut host.core.memory;
     let is_due = memory.timers.first().is_some_and(|&(at, _)| at <= now);
     if std::mem::take(&mut memory.share.has_new_memory) || is_due {
@@ -59,8 +58,8 @@ pub(crate) fn finish_memory_turn(core: &mut Core, now: Time) {
     let has_room = needed > 0 && core.reservable_bytes() > 0
         || stalled_bytes > 0 && core.overcommit_headroom() >= stalled_bytes;
     core.memory.share.has_new_memory |= has_room;
-    core.review_share(now);
-    core.schedule_survey();
+    core.maybe_rebalance_memory(now);
+    core.schedule_eviction_poll();
     core.memory.share.drain_into(&mut core.core_sends);
 }
 
@@ -71,12 +70,12 @@ fn fire_timers(host: &mut Host, now: Time) {
         alarms.pop_first()
     });
     for (_, group) in due.collect::<Vec<_>>() {
-        let Some(i) = host.position(group) else { continue };
+        let Some(i) = host.index_of(group) else { continue };
         host.touch(i).memory.timer = None;
         let (replica, core) = (&mut host.replicas[i], &mut host.core);
         replica.expire_reservations(core, now);
         replica.review_memory_request(core, now);
-        replica.review_stall(core, now);
+        replica.try_resolve_stall(core, now);
     }
 }
 
@@ -85,7 +84,7 @@ fn serve_memory_requests(host: &mut Host, now: Time) {
     let mut lack = MemoryDemand::default();
     let mut still = Vec::new();
     for group in std::mem::take(&mut host.core.memory.waiting_groups) {
-        let Some(i) = host.position(group) else { continue };
+        let Some(i) = host.index_of(group) else { continue };
         host.touch(i);
         if host.replicas[i].answer_requests(&mut host.core, now, lack.needed == 0, &mut lack) {
             still.push(group);
@@ -104,7 +103,7 @@ fn reclaim_reservations(host: &mut Host, now: Time) {
     if now >= memory.reclaim_at {
         memory.reclaim_at = now + RECLAIM_INTERVAL;
         for i in 0..host.replicas.len() {
-            if host.replicas[i].counted.reserved > 0 {
+            if host.replicas[i].last_usage.reserved > 0 {
                 host.touch(i);
                 host.replicas[i].reclaim_reservations(&mut host.core, now);
             }
@@ -112,16 +111,16 @@ fn reclaim_reservations(host: &mut Host, now: Time) {
     }
     // Repeat the request to release memory, because it may be lost or ignored.
     let (at, core) = (host.core.memory.reclaim_at, &mut host.core);
-    if let Some(replica) = host.replicas.iter_mut().find(|it| it.counted.reserved > 0) {
-        replica.memory.schedule_review(&mut core.memory, replica.group, at);
+    if let Some(replica) = host.replicas.iter_mut().find(|it| it.last_usage.reserved > 0) {
+        replica.memory.schedule_check(&mut core.memory, replica.group, at);
     }
 }
 
-/// Has the stalled replicas try again to apply their entries.
+/// Makes the replicas that are stalled for memory retry applying their entries.
 fn wake_stalled(host: &mut Host) {
     let mut least = None::<u64>;
     for group in host.core.memory.stalled_groups.clone() {
-        let i = host.position(group);
+        let i = host.index_of(group);
         let Some((i, growth)) = i.and_then(|i| Some((i, host.replicas[i].stalled_growth_bytes()?)))
         else {
             host.core.memory.stalled_groups.remove(&group);
@@ -165,17 +164,28 @@ impl Replica {
             MemoryMessage::Reclaim => self.release_reservation(core, now),
             MemoryMessage::Stalled { bytes } => self.sync_stalled(core, now, from, bytes),
             MemoryMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),
-            MemoryMessage::Survey { number } => self.answer_survey(core, now, from, number),
+            MemoryMessage::Survey { number } => self.answer_poll(core, now, from, number),
             MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {
                 let (group, ranks) = (self.group, decode_ranks(ranks));
                 core.handle_leader_report(
                     now,
                     number,
-                    Report { group, data, uncertain: unsure, evictable, in_use: spared, ranks },
+                    Report {
+                        group,
+                        size: data,
+                        unconfirmed: unsure,
+                        evictable,
+                        in_use: spared,
+                        sample: ranks,
+                    },
                 );
             }
             MemoryMessage::Evict { bytes, data, rank_min } => {
-                self.on_quota(core, now, Quota { group: self.group, bytes, floor: data, rank_min });
+                self.on_quota(
+                    core,
+                    now,
+                    Quota { group: self.group, bytes, size_min: data, rank_min },
+                );
             }
         }
     }

@@ -7,12 +7,12 @@ use sunstar_wire::client::Outcome;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::messages::lanes::{Body, FromLane, LaneEntry, LaneMessage, Role, ToLane};
+use crate::messages::lanes::{FromLane, LaneBody, LaneEntry, LaneMessage, LaneRole, ToLane};
 use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::clients::answers::Context;
-use crate::state::merging::ends::{EntryRequest, Reader, Readers};
-use crate::state::merging::{Merger, entry_of, snapshot_meta_of};
+use crate::state::clients::answers::Header;
+use crate::state::merging::ends::{EntryRequest, LaneReader, Readers};
+use crate::state::merging::{Merger, snapshot_meta_of, to_merge_entry};
 
 /// Sends a message to a secondary lane of a group whose state machine is on this core.
 pub(super) fn send_to_lane(host: &mut Host, lane: GroupId, body: ToLane) {
@@ -21,19 +21,18 @@ pub(super) fn send_to_lane(host: &mut Host, lane: GroupId, body: ToLane) {
     if to == own {
         return host.merges.local_messages.push_back((lane, body));
     }
-    let body = Box::new(LaneMessage(Body::ToLane(body.into_remote(own, to))));
+    let body = Box::new(LaneMessage(LaneBody::ToLane(body.into_remote(own, to))));
     host.core.core_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
 }
 
-/// Handles a lane's message to its group's state machine.
 pub(super) fn handle_from_lane(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
     let base = lane.base();
     let inlet = host.merges.receiver_for(lane);
     match body {
         FromLane::Report(standing) => {
-            let heard = std::mem::replace(&mut inlet.report, standing).receives_all;
-            if heard != standing.receives_all
-                && let Some(i) = host.position(base)
+            let heard = std::mem::replace(&mut inlet.report, standing).receives_all_entries;
+            if heard != standing.receives_all_entries
+                && let Some(i) = host.index_of(base)
             {
                 host.touch(i);
             }
@@ -41,13 +40,13 @@ pub(super) fn handle_from_lane(host: &mut Host, now: Time, lane: GroupId, body: 
         FromLane::Entries { request, entries } => {
             receive_entries(host, now, lane, request, entries)
         }
-        FromLane::Compacted { request, first } => {
+        FromLane::Compacted { request, first_index } => {
             if inlet.entry_request == EntryRequest::Entries(request) {
-                inlet.entry_request = EntryRequest::Compacted(first);
+                inlet.entry_request = EntryRequest::Compacted(first_index);
             }
         }
         FromLane::ReadIndex { round, index } => finish_read_round(host, lane, round, index),
-        FromLane::SkipRequest { upto } => return answer_log_skip_request(host, now, lane, upto),
+        FromLane::LogSkipRequest { upto } => return answer_log_skip_request(host, now, lane, upto),
         FromLane::LogFull => _ = host.merges.snapshot_requests.insert(base),
         FromLane::Removed => {
             let rounds: Vec<u64> = inlet.read_rounds.iter().map(|(round, _)| *round).collect();
@@ -56,7 +55,7 @@ pub(super) fn handle_from_lane(host: &mut Host, now: Time, lane: GroupId, body: 
             }
             let waiting = host.merges.receiver_for(lane).take_waiters_upto(Index(u64::MAX));
             host.merges.forget(lane);
-            fail_all(&mut host.core, lane, &waiting, Outcome::Unknown);
+            fail_waiters(&mut host.core, lane, &waiting, Outcome::Unknown);
         }
     }
     host.merges.schedule_merge(base);
@@ -70,11 +69,11 @@ fn receive_entries(
     asked: u64,
     entries: Vec<LaneEntry<Bytes>>,
 ) {
-    let state = host.position(lane.base());
+    let state = host.index_of(lane.base());
     let wall = state.map(|i| host.log_time(i, now)).unwrap_or_default();
     let replica = state.map(|i| &mut host.replicas[i]);
     let answers = replica.as_ref().is_some_and(|replica| !replica.is_quarantined());
-    let merging = replica.and_then(|replica| replica.lanes.merging.as_mut());
+    let merging = replica.and_then(|replica| replica.lanes.merger.as_mut());
     let inlet = host.merges.receiver_for(lane);
     // Drop entries that answer an outdated request, because the lane sends them again for the current one.
     let mut merging = merging
@@ -88,10 +87,10 @@ fn receive_entries(
             inlet.waiters.push_back((entry.index, waiting));
         }
         if let Some(merging) = &mut merging {
-            merging.merge.committed(wall, lane, entry_of(&entry));
+            merging.merge.committed(wall, lane, to_merge_entry(&entry));
         }
     }
-    fail_all(&mut host.core, lane, &lost, Outcome::Unknown);
+    fail_waiters(&mut host.core, lane, &lost, Outcome::Unknown);
 }
 
 /// Completes a read round with the lane's read index; `None` if the round failed.
@@ -99,7 +98,7 @@ fn finish_read_round(host: &mut Host, lane: GroupId, round: u64, index: Option<I
     let inlet = host.merges.receiver_for(lane);
     let Some(at) = inlet.read_rounds.iter().position(|(known, _)| *known == round) else { return };
     let (_, context) = inlet.read_rounds.swap_remove(at);
-    let Some(i) = host.position(lane.base()) else { return };
+    let Some(i) = host.index_of(lane.base()) else { return };
     host.replicas[i].requests.finish_read_round(context, index);
 }
 
@@ -107,7 +106,7 @@ fn finish_read_round(host: &mut Host, lane: GroupId, round: u64, index: Option<I
 /// this asks for a snapshot or for the leader's state. If the state's replica is leaving or absent, the skip is
 /// allowed.
 fn answer_log_skip_request(host: &mut Host, now: Time, lane: GroupId, upto: Index) {
-    let state = host.position(lane.base());
+    let state = host.index_of(lane.base());
     let stays = |&i: &usize| host.replicas[i].membership.is_staying();
     if let Some(i) = state.filter(stays) {
         let replica = &mut host.replicas[i];
@@ -118,7 +117,7 @@ fn answer_log_skip_request(host: &mut Host, now: Time, lane: GroupId, upto: Inde
             host.touch(i);
         }
     } else {
-        send_to_lane(host, lane, ToLane::MaySkip { upto });
+        send_to_lane(host, lane, ToLane::AllowLogSkip { upto });
     }
 }
 
@@ -133,7 +132,7 @@ pub(super) fn update_lanes(host: &mut Host, merging: &mut Merger, inlets: &mut R
         }
         let (next_index, merge) = (merging.merge.next_index(lane), &merging.merge);
         let is_there = match (inlet.entry_request, next_index) {
-            (EntryRequest::Unsent | EntryRequest::Nothing, Some(_)) => true,
+            (EntryRequest::Unsent | EntryRequest::NoEntries, Some(_)) => true,
             (EntryRequest::Compacted(first), Some(next_index)) => {
                 lacks |= first > next_index && merge.needs(lane);
                 first <= next_index
@@ -160,7 +159,7 @@ pub(super) fn update_lanes(host: &mut Host, merging: &mut Merger, inlets: &mut R
             send_to_lane(host, lane, ToLane::Snapshotted(Box::new(place)));
         }
         let wanted = merging.merge.wanted(lane, inlet.report.last_timestamp);
-        send_stamp(host, lane, inlet, wanted);
+        advance_time(host, lane, inlet, wanted);
     }
     lacks
 }
@@ -168,25 +167,25 @@ pub(super) fn update_lanes(host: &mut Host, merging: &mut Merger, inlets: &mut R
 /// Asks the lanes led here to advance to the highest timestamp of any lane, although this node does not merge them. The
 /// merges on other nodes may be waiting for these lanes.
 pub(super) fn update_lanes_without_state(host: &mut Host, base: GroupId, inlets: &mut Readers) {
-    let own = host.position(base).map(|i| host.replicas[i].raft.last_timestamp());
+    let own = host.index_of(base).map(|i| host.replicas[i].raft.last_timestamp());
     let stamps = inlets.values().map(|inlet| inlet.report.last_timestamp).chain(own);
     let highest = stamps.max().unwrap_or_default();
     for (&lane, inlet) in inlets {
-        if own.is_none() && inlet.entry_request != EntryRequest::Nothing {
-            inlet.entry_request = EntryRequest::Nothing;
+        if own.is_none() && inlet.entry_request != EntryRequest::NoEntries {
+            inlet.entry_request = EntryRequest::NoEntries;
             // The pending reads were dropped with the state machine, and a new one restarts its round numbers.
             inlet.read_rounds.clear();
             let request = host.core.next_id();
             send_to_lane(host, lane, ToLane::Subscribe { request, next_index: None });
         }
         let behind = inlet.report.last_timestamp < highest;
-        send_stamp(host, lane, inlet, Some(highest).filter(|_| behind));
+        advance_time(host, lane, inlet, Some(highest).filter(|_| behind));
     }
 }
 
 /// Asks a lane that is led here to advance to the timestamp that other lanes wait for, unless it was already asked.
-fn send_stamp(host: &mut Host, lane: GroupId, inlet: &mut Reader, stamp: Option<WallTime>) {
-    let leads = inlet.report.role == Role::Leads;
+fn advance_time(host: &mut Host, lane: GroupId, inlet: &mut LaneReader, stamp: Option<WallTime>) {
+    let leads = inlet.report.role == LaneRole::Leads;
     if let Some(stamp) = stamp.filter(|&stamp| leads && stamp > inlet.target_timestamp) {
         inlet.target_timestamp = stamp;
         send_to_lane(host, lane, ToLane::AdvanceTo(stamp));
@@ -198,20 +197,20 @@ pub(super) fn fail_unmerged(core: &mut Core, merging: &Merger, inlets: &mut Read
     for (&lane, inlet) in inlets {
         let merged = merging.merge.point(lane).map_or(Index::ZERO, |point| point.index);
         let lost = inlet.take_waiters_upto(if all { Index(u64::MAX) } else { merged });
-        fail_all(core, lane, &lost, Outcome::Unknown);
+        fail_waiters(core, lane, &lost, Outcome::Unknown);
     }
 }
 
 /// Asks a lane for the read index of the round `context`.
-pub(super) fn query_lane(host: &mut Host, lane: GroupId, inlet: &mut Reader, context: u64) {
+pub(super) fn query_lane(host: &mut Host, lane: GroupId, inlet: &mut LaneReader, context: u64) {
     let round = host.core.next_id();
     inlet.read_rounds.push((round, context));
     send_to_lane(host, lane, ToLane::ReadIndex { round });
 }
 
 /// Replies with `outcome` to requests that `lane` cannot answer here.
-pub(super) fn fail_all(core: &mut Core, lane: GroupId, waiting: &[Waiter], outcome: Outcome) {
+pub(super) fn fail_waiters(core: &mut Core, lane: GroupId, waiting: &[Waiter], outcome: Outcome) {
     let (group, epoch) = (lane.base(), core.map.epoch);
-    let context = Context { group, epoch, leader: core.known_leader(lane) };
+    let context = Header { group, epoch, leader: core.known_leader(lane) };
     core.outbox.refuse_all(waiting, outcome, context);
 }

@@ -8,10 +8,12 @@ use sunstar_placement::ShardMap;
 use sunstar_raft::ReadError;
 use sunstar_wire::client::Outcome;
 
-use super::inlet::{fail_all, handle_from_lane};
+use super::inlet::{fail_waiters, handle_from_lane};
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::messages::lanes::{Body, FromLane, LaneEntry, LaneMessage, LaneReport, Role, ToLane};
+use crate::messages::lanes::{
+    FromLane, LaneBody, LaneEntry, LaneMessage, LaneReport, LaneRole, ToLane,
+};
 use crate::replica::Replica;
 use crate::state::merging::ends::Subscription;
 
@@ -24,16 +26,16 @@ const SNAPSHOT_TIMEOUT: Micros = Micros::from_secs(10);
 impl Replica {
     fn lane_report(&self, own: NodeId) -> LaneReport {
         let role = if self.is_leader() && self.raft.transfer_target().is_none() {
-            Role::Leads
+            LaneRole::Leads
         } else if self.awaits_leader() {
-            Role::Awaits
+            LaneRole::Awaits
         } else {
-            Role::Follows
+            LaneRole::Follows
         };
         LaneReport {
             last_timestamp: self.raft.last_timestamp(),
             role,
-            receives_all: self.receives_all(own),
+            receives_all_entries: self.receives_all_entries(own),
         }
     }
 
@@ -55,8 +57,8 @@ impl Replica {
     pub(super) fn has_lane_updates(&self, own: NodeId) -> bool {
         let Some(outlet) = &self.lanes.sender else { return false };
         let behind = match outlet.subscription {
-            Subscription::Entries { next, .. } => next <= self.raft.applied_index(),
-            Subscription::Nothing => !self.is_quiescent(),
+            Subscription::Entries { next_index, .. } => next_index <= self.raft.applied_index(),
+            Subscription::NoEntries => !self.is_quiescent(),
             Subscription::Unknown => false,
         };
         let asks = !(outlet.finished_reads.is_empty() && outlet.pending_reads.is_empty());
@@ -64,20 +66,18 @@ impl Replica {
     }
 }
 
-/// Sends a message from a lane to the state of its group.
 fn send_to_state(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
     let (own, smp) = (host.core.config.core, host.core.config.smp);
     let to = ShardMap::home_core(lane.base(), smp);
     if to == own {
         return handle_from_lane(host, now, lane, body);
     }
-    let body = Box::new(LaneMessage(Body::FromLane(body.into_remote(own, to))));
+    let body = Box::new(LaneMessage(LaneBody::FromLane(body.into_remote(own, to))));
     host.core.core_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
 }
 
-/// Handles a message from a group's state machine to one of its lanes.
 pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
-    let Some(i) = host.position(lane) else {
+    let Some(i) = host.index_of(lane) else {
         return fail_for_absent_lane(host, now, lane, body);
     };
     if let ToLane::Commands(_, time) = body {
@@ -86,9 +86,9 @@ pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, 
     let wall = host.log_time(i, now);
     let outlet = host.replicas[i].lanes.sender.as_mut().expect("only lanes are told");
     match body {
-        ToLane::Subscribe { request, next_index: next } => {
-            let entries = |next| Subscription::Entries { request, next };
-            outlet.subscription = next.map_or(Subscription::Nothing, entries);
+        ToLane::Subscribe { request, next_index } => {
+            let entries = |next_index| Subscription::Entries { request, next_index };
+            outlet.subscription = next_index.map_or(Subscription::NoEntries, entries);
             outlet.is_saturated = false;
         }
         ToLane::Snapshotted(place) => {
@@ -96,7 +96,7 @@ pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, 
             outlet.last_snapshot = *place;
             outlet.snapshot_requested_at = None;
         }
-        ToLane::MaySkip { upto } => outlet.skippable_index = outlet.skippable_index.max(upto),
+        ToLane::AllowLogSkip { upto } => outlet.skippable_index = outlet.skippable_index.max(upto),
         ToLane::AdvanceTo(stamp) => {
             outlet.target_timestamp = outlet.target_timestamp.max(stamp);
             outlet.clock.follow(wall, stamp);
@@ -113,7 +113,7 @@ pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, 
 fn fail_for_absent_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
     match body {
         ToLane::Commands(proposal, _) => {
-            fail_all(&mut host.core, lane, &proposal.waiters, Outcome::NotLeader);
+            fail_waiters(&mut host.core, lane, &proposal.waiters, Outcome::NotLeader);
         }
         ToLane::ReadIndex { round } => {
             send_to_state(host, now, lane, FromLane::ReadIndex { round, index: None });
@@ -151,18 +151,18 @@ fn forward_entries(host: &mut Host, now: Time, i: usize) {
     let replica = &mut host.replicas[i];
     let (lane, applied) = (replica.group, replica.raft.applied_index());
     let outlet = replica.lanes.sender.as_mut().expect("a lane has one");
-    if outlet.subscription == Subscription::Nothing {
+    if outlet.subscription == Subscription::NoEntries {
         // This node has no state machine for the group, so the requests can never be answered.
         return replica.refuse_all_requests(&mut host.core);
     }
-    let Subscription::Entries { request, next } = outlet.subscription else { return };
-    if next > applied {
+    let Subscription::Entries { request, next_index } = outlet.subscription else { return };
+    if next_index > applied {
         return;
     }
-    let Some(entries) = replica.raft.entries_between(next.previous(), applied) else {
+    let Some(entries) = replica.raft.entries_between(next_index.previous(), applied) else {
         outlet.subscription = Subscription::Unknown;
-        let first = replica.raft.first_index();
-        return send_to_state(host, now, lane, FromLane::Compacted { request, first });
+        let first_index = replica.raft.first_index();
+        return send_to_state(host, now, lane, FromLane::Compacted { request, first_index });
     };
     let mut left = BYTES_PER_TURN;
     let fits = |entry: &&sunstar_raft::Entry| {
@@ -175,11 +175,11 @@ fn forward_entries(host: &mut Host, now: Time, i: usize) {
     for entry in &mut entries {
         entry.waiters = replica.resolve(&mut host.core, entry.term, entry.index);
     }
-    let next = next.plus(entries.len() as u64);
+    let next_index = next_index.plus(entries.len() as u64);
     replica.lanes.sender.as_mut().expect("a lane has one").subscription =
-        Subscription::Entries { request, next };
+        Subscription::Entries { request, next_index };
     send_to_state(host, now, lane, FromLane::Entries { request, entries });
-    if next <= applied {
+    if next_index <= applied {
         host.merges.schedule_flush(i);
     }
 }
@@ -196,7 +196,7 @@ pub(crate) fn may_skip_log_to(host: &mut Host, now: Time, i: usize, index: Index
     let may =
         host.replicas[i].lanes.sender.as_ref().is_none_or(|outlet| outlet.skippable_index >= index);
     if !may {
-        send_to_state(host, now, lane, FromLane::SkipRequest { upto: index });
+        send_to_state(host, now, lane, FromLane::LogSkipRequest { upto: index });
     }
     may
 }

@@ -12,12 +12,12 @@ use super::outlet::{advance_timestamp, flush_lane, handle_message_to_lane, lane_
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::messages::lanes::{Body, LaneMessage, Role, ToLane};
+use crate::messages::lanes::{LaneBody, LaneMessage, LaneRole, ToLane};
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 use crate::state::current_entry::apply_empty;
-use crate::state::merging::ends::{Reader, Readers};
-use crate::state::merging::{Lanes, Merger, entry_of};
+use crate::state::merging::ends::{LaneReader, Readers};
+use crate::state::merging::{Lanes, Merger, to_merge_entry};
 
 /// The approximate bytes of merged entries that a group applies at once, as for a group with one lane.
 const BYTES_PER_TURN: usize = 1 << 20;
@@ -33,19 +33,17 @@ pub(crate) fn schedule_merge(host: &mut Host, i: usize) {
         if replica.has_lane_updates(host.core.config.node) {
             host.merges.schedule_flush(i);
         }
-    } else if (replica.lanes.merging.is_some()
-        || host.merges.receivers.contains_key(&replica.group))
+    } else if (replica.lanes.merger.is_some() || host.merges.receivers.contains_key(&replica.group))
         && replica.has_merge_work()
     {
         host.merges.due_groups.insert(replica.group);
     }
 }
 
-/// Handles another core's message from a lane or to one.
 pub(crate) fn handle_lane_message(host: &mut Host, now: Time, lane: GroupId, body: LaneMessage) {
     match body.0 {
-        Body::FromLane(body) => handle_from_lane(host, now, lane, body.into_local()),
-        Body::ToLane(body) => handle_message_to_lane(host, now, lane, body),
+        LaneBody::FromLane(body) => handle_from_lane(host, now, lane, body.into_local()),
+        LaneBody::ToLane(body) => handle_message_to_lane(host, now, lane, body),
     }
 }
 
@@ -66,7 +64,7 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
         for base in std::mem::take(&mut host.merges.due_groups) {
             let mut inlets = host.merges.receivers.remove(&base).unwrap_or_default();
             if let Some(i) =
-                host.position(base).filter(|&i| host.replicas[i].lanes.merging.is_some())
+                host.index_of(base).filter(|&i| host.replicas[i].lanes.merger.is_some())
             {
                 touched |= merge_group(host, now, i, &mut inlets);
                 host.update_usage(i);
@@ -93,7 +91,7 @@ fn deliver_to_local_lanes(host: &mut Host, now: Time) {
 /// the lowest one led here, so that a client's requests stay in order.
 pub(crate) fn lane_for(host: &Host, base: usize) -> Option<GroupId> {
     let replica = &host.replicas[base];
-    let merging = replica.lanes.merging.as_ref()?;
+    let merging = replica.lanes.merger.as_ref()?;
     let inlets = host.merges.receivers.get(&replica.group)?;
     merging.lane_for(replica, inlets)
 }
@@ -108,9 +106,9 @@ pub(crate) fn admit_commands(
     lane: Option<GroupId>,
     bytes: usize,
 ) -> Result<(), Refusal> {
-    let Replica { lanes: Lanes { merging, .. }, group, .. } = &host.replicas[base];
+    let Replica { lanes: Lanes { merger, .. }, group, .. } = &host.replicas[base];
     let lane = lane.unwrap_or(*group);
-    merging.as_ref().map_or(Ok(()), |merging| merging.merge.admit(lane, bytes))
+    merger.as_ref().map_or(Ok(()), |merger| merger.merge.admit(lane, bytes))
 }
 
 /// Forwards each group's queued commands to the secondary lane that accepts them, if there is one.
@@ -139,7 +137,7 @@ pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
 /// The timestamp for the next entry of a replica's log.
 pub(crate) fn next_timestamp(host: &mut Host, i: usize, now: Time) -> WallTime {
     let (wall, replica) = (host.log_time(i, now), &host.replicas[i]);
-    match &replica.lanes.merging {
+    match &replica.lanes.merger {
         Some(merging) => merging.merge.stamp(wall, replica.raft.last_timestamp()),
         None => lane_clock(host, i, wall),
     }
@@ -149,7 +147,7 @@ pub(crate) fn next_timestamp(host: &mut Host, i: usize, now: Time) -> WallTime {
 /// whether the replica has effects to perform.
 fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Readers) -> bool {
     let wall = host.log_time(base, now);
-    let mut merging = host.replicas[base].lanes.merging.take().expect("looked at before");
+    let mut merging = host.replicas[base].lanes.merger.take().expect("looked at before");
     let whole = merging.feed_first_lane(wall, &host.replicas[base]);
     for (&lane, inlet) in &*inlets {
         merging.merge.appended(wall, lane, inlet.report.last_timestamp);
@@ -187,7 +185,7 @@ fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Readers) ->
         || !replica.output.is_empty()
         || replica.machine.is_suspended()
         || replica.time.is_expiry_awaited() && !was_awaited;
-    replica.lanes.merging = Some(merging);
+    replica.lanes.merger = Some(merging);
     if lacks && !is_quarantined {
         replica.quarantine_for_gap(&mut host.core, now);
         touched = true;
@@ -239,7 +237,7 @@ fn start_read_round(
     let Some((lane, inlet)) = lane.and_then(|lane| Some((lane, inlets.get_mut(&lane)?))) else {
         return replica.start_read_round(&mut host.core, now);
     };
-    if let Some(context) = replica.requests.begin_round_at(lane) {
+    if let Some(context) = replica.requests.start_lane_read_round(lane) {
         query_lane(host, lane, inlet, context);
     }
 }
@@ -247,7 +245,7 @@ fn start_read_round(
 /// Starts a snapshot of a state whose lanes need it to free log space on their cores.
 pub(crate) fn snapshot_for_lanes(host: &mut Host, effects: &mut Effects) {
     for group in host.merges.snapshot_requests.clone() {
-        let state = host.position(group);
+        let state = host.index_of(group);
         if state.is_some_and(|i| !host.may_snapshot(i) || host.replicas[i].machine.is_suspended()) {
             continue;
         }
@@ -271,7 +269,7 @@ impl Merger {
             return !self.merge.needs(group);
         };
         for entry in entries {
-            self.merge.committed(wall, group, entry_of(entry));
+            self.merge.committed(wall, group, to_merge_entry(entry));
         }
         true
     }
@@ -285,13 +283,13 @@ impl Merger {
             return None;
         }
         let taking = |role| {
-            let of = |(lane, inlet): (&GroupId, &Reader)| {
+            let of = |(lane, inlet): (&GroupId, &LaneReader)| {
                 (inlet.report.role == role && self.merge.takes_part(*lane)).then_some(*lane)
             };
             inlets.iter().find_map(of)
         };
-        let awaits = || taking(Role::Awaits).filter(|_| !own.awaits_leader());
-        taking(Role::Leads).or_else(awaits)
+        let awaits = || taking(LaneRole::Awaits).filter(|_| !own.awaits_leader());
+        taking(LaneRole::Leads).or_else(awaits)
     }
 }
 
@@ -299,7 +297,7 @@ impl Replica {
     /// Whether the replica's log has entries that the merge has not seen, or the merge has other
     /// work.
     fn has_merge_work(&self) -> bool {
-        let Some(merging) = &self.lanes.merging else { return true };
+        let Some(merging) = &self.lanes.merger else { return true };
         merging.last_log_position != (self.raft.applied_index(), self.raft.last_timestamp())
             || merging.is_state_new
             || merging.has_new_snapshot

@@ -102,21 +102,21 @@ pub struct MemberProgress {
     pub lag: u64,
 }
 
-/// Why an administrator's operation was not begun.
+/// The rejection of an admin operation, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRefusal {
     /// The machine-readable reason.
-    pub reason: GroupReason,
+    pub reason: GroupError,
     /// The human-readable explanation.
     pub message: String,
     /// What the operator can do about the refusal.
     pub remedy: String,
 }
 
-/// The reasons for which an operation is not begun.
+/// The reasons for which an admin operation is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum GroupReason {
+pub enum GroupError {
     /// There is no such group.
     UnknownGroup,
     /// There is no such node.
@@ -155,41 +155,41 @@ pub type GroupAnswer = Result<GroupMembers, GroupRefusal>;
 /// Converts Raft's reason for not beginning a change to a refusal.
 pub(crate) fn reconfigure_refusal(error: &ReconfigureError) -> GroupRefusal {
     let reason = match error {
-        ReconfigureError::NotLeader { .. } => GroupReason::NoLeader,
-        ReconfigureError::NotReady => GroupReason::NotReady,
-        ReconfigureError::UnderWay => GroupReason::UnderWay,
-        ReconfigureError::NoChange => GroupReason::NoChange,
-        ReconfigureError::Invalid(_) => GroupReason::Invalid,
+        ReconfigureError::NotLeader { .. } => GroupError::NoLeader,
+        ReconfigureError::NotReady => GroupError::NotReady,
+        ReconfigureError::UnderWay => GroupError::UnderWay,
+        ReconfigureError::NoChange => GroupError::NoChange,
+        ReconfigureError::Invalid(_) => GroupError::Invalid,
     };
     refusal(reason, error.to_string())
 }
 
 pub(crate) fn unknown_group(group: GroupId) -> GroupRefusal {
-    refusal(GroupReason::UnknownGroup, format!("there is no {group}"))
+    refusal(GroupError::UnknownGroup, format!("there is no {group}"))
 }
 
-pub(crate) fn refusal(reason: GroupReason, message: String) -> GroupRefusal {
+pub(crate) fn refusal(reason: GroupError, message: String) -> GroupRefusal {
     let remedy = match reason {
-        GroupReason::UnknownGroup => "`sunstar ctl groups` lists the groups",
-        GroupReason::UnknownNode => "`sunstar ctl nodes` lists the nodes",
-        GroupReason::NodeDown => "start the node, or see why the others cannot reach it",
-        GroupReason::NodeUp => "stop it first: what runs on its old data need not be replaced",
-        GroupReason::NoLeader => {
+        GroupError::UnknownGroup => "`sunstar ctl groups` lists the groups",
+        GroupError::UnknownNode => "`sunstar ctl nodes` lists the nodes",
+        GroupError::NodeDown => "start the node, or see why the others cannot reach it",
+        GroupError::NodeUp => "stop it first: what runs on its old data need not be replaced",
+        GroupError::NoLeader => {
             "ask again shortly; if it stays so, most of its voters are down or cut off: start them"
         }
-        GroupReason::NotReady => "ask again shortly",
-        GroupReason::UnderWay => {
+        GroupError::NotReady => "ask again shortly",
+        GroupError::UnderWay => {
             "wait until it is done; one that waits for a node is undone by `sunstar ctl group set` to \
              the present voters"
         }
-        GroupReason::NoChange => "nothing is left to do",
-        GroupReason::NotAMember => "`sunstar ctl group members` lists who does",
-        GroupReason::NotALearner => "add it as a learner first, or as a voter at once",
-        GroupReason::NotAVoter => "let it vote first: `sunstar ctl group add` or `promote`",
-        GroupReason::LastVoter => "add another voter first",
-        GroupReason::Invalid => "see `sunstar ctl --help`",
-        GroupReason::Refused => "see what the message says",
-        GroupReason::NoRoom => "make room on the disk, or ask another node",
+        GroupError::NoChange => "nothing is left to do",
+        GroupError::NotAMember => "`sunstar ctl group members` lists who does",
+        GroupError::NotALearner => "add it as a learner first, or as a voter at once",
+        GroupError::NotAVoter => "let it vote first: `sunstar ctl group add` or `promote`",
+        GroupError::LastVoter => "add another voter first",
+        GroupError::Invalid => "see `sunstar ctl --help`",
+        GroupError::Refused => "see what the message says",
+        GroupError::NoRoom => "make room on the disk, or ask another node",
     };
     GroupRefusal { reason, message, remedy: remedy.to_owned() }
 }

@@ -11,7 +11,7 @@ pub(crate) struct Chunk<'a> {
     pub index: Index,
     pub term: Term,
     pub offset: u64,
-    pub last: bool,
+    pub is_last: bool,
     pub data: &'a [u8],
 }
 

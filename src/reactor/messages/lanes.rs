@@ -9,10 +9,10 @@ use super::requests::{Proposal, Waiter};
 
 /// A message between a lane and its group's state machine, on its way to another core.
 #[derive(Debug)]
-pub struct LaneMessage(pub(crate) Body);
+pub struct LaneMessage(pub(crate) LaneBody);
 
 #[derive(Debug)]
-pub(crate) enum Body {
+pub(crate) enum LaneBody {
     FromLane(FromLane),
     ToLane(ToLane),
 }
@@ -24,12 +24,12 @@ pub(crate) enum FromLane<P = AlignedBuf> {
     Report(LaneReport),
     /// The next committed entries, in response to `request`.
     Entries { request: u64, entries: Vec<LaneEntry<P>> },
-    /// The entries for `request` were compacted away. The log begins at `first`.
-    Compacted { request: u64, first: Index },
+    /// The entries for `request` were compacted away. The log begins at `first_index`.
+    Compacted { request: u64, first_index: Index },
     /// The read index of a round in this lane; `None` if no leader could be asked.
     ReadIndex { round: u64, index: Option<Index> },
     /// Asks whether the lane's log may skip to this entry.
-    SkipRequest { upto: Index },
+    LogSkipRequest { upto: Index },
     /// The lane's log is full, and needs a snapshot of the state to drop its applied entries.
     LogFull,
     /// The lane has left this node.
@@ -40,11 +40,15 @@ pub(crate) enum FromLane<P = AlignedBuf> {
 #[derive(Debug)]
 pub(crate) enum ToLane {
     /// Requests the entries from `next_index` on; `None` if this node has no state machine for the group.
-    Subscribe { request: u64, next_index: Option<Index> },
+    Subscribe {
+        request: u64,
+        next_index: Option<Index>,
+    },
     /// The state machine is durable up to this position in the lane.
     Snapshotted(Box<SnapshotMeta>),
-    /// The lane's log may skip to this entry.
-    MaySkip { upto: Index },
+    AllowLogSkip {
+        upto: Index,
+    },
     /// Asks the lane's leader to append an entry with this timestamp, which other lanes have already reached.
     AdvanceTo(WallTime),
     /// Clients' commands for an entry, with the group's log time.
@@ -52,7 +56,9 @@ pub(crate) enum ToLane {
     /// Whether the state machine applies too slowly for the lane to take further commands from its leader.
     Backpressure(bool),
     /// Requests a read index for the round of this number.
-    ReadIndex { round: u64 },
+    ReadIndex {
+        round: u64,
+    },
 }
 
 /// A lane's role and progress, as its replica reports them to the state.
@@ -60,14 +66,14 @@ pub(crate) enum ToLane {
 pub(crate) struct LaneReport {
     /// The timestamp of the last entry in the lane's log, committed or not.
     pub last_timestamp: WallTime,
-    pub role: Role,
+    pub role: LaneRole,
     /// Whether the lane's replica here receives all of its entries.
-    pub receives_all: bool,
+    pub receives_all_entries: bool,
 }
 
 /// The role of a lane's local replica, which decides whether it accepts commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum LaneRole {
     #[default]
     Follows,
     /// Commands wait here for the next leader.
@@ -118,9 +124,11 @@ impl<P> FromLane<P> {
                 FromLane::Entries { request, entries: entries.collect() }
             }
             Self::Report(standing) => FromLane::Report(standing),
-            Self::Compacted { request, first } => FromLane::Compacted { request, first },
+            Self::Compacted { request, first_index } => {
+                FromLane::Compacted { request, first_index }
+            }
             Self::ReadIndex { round, index } => FromLane::ReadIndex { round, index },
-            Self::SkipRequest { upto } => FromLane::SkipRequest { upto },
+            Self::LogSkipRequest { upto } => FromLane::LogSkipRequest { upto },
             Self::LogFull => FromLane::LogFull,
             Self::Removed => FromLane::Removed,
         }

@@ -10,7 +10,7 @@ use sunstar_placement::{
     Overrides, PlanStatus, PolicyChange, Refusal, check_zone,
 };
 
-use super::admin::{GroupReason, GroupRefusal, refusal};
+use super::admin::{GroupError, GroupRefusal, refusal};
 
 /// A node's request to the shard master. Before cluster version 3, nodes exchange only a bare `PlacementOperation`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -345,7 +345,7 @@ impl PlacementOperation {
 pub type PlacementAnswer = Result<PlacementView, GroupRefusal>;
 
 /// Converts an operation to a shard master command; `None` for a query. `incarnations` is sorted by node.
-pub(crate) fn command_of(
+pub(crate) fn to_command(
     operation: &PlacementOperation,
     incarnations: &[(NodeId, Incarnation)],
 ) -> Result<Option<Command>, GroupRefusal> {
@@ -357,7 +357,7 @@ pub(crate) fn command_of(
         // `submit_request` has already unwrapped every change that can be forced.
         PlacementOperation::Force { .. } => {
             let message = "only a change that moves slots or replicas can be forced".to_owned();
-            return Err(refusal(GroupReason::Invalid, message));
+            return Err(refusal(GroupError::Invalid, message));
         }
         &PlacementOperation::Join { groups, lanes } => {
             Command::Join { groups, lanes, incarnations: incarnations.to_vec() }
@@ -405,7 +405,7 @@ pub(crate) fn command_of(
             Command::SetPolicy(PolicyChange { pins, ..PolicyChange::default() })
         }
         PlacementOperation::Backups { change: Some(change) } => {
-            change.check().map_err(|cause| refusal(GroupReason::Invalid, cause))?;
+            change.check().map_err(|cause| refusal(GroupError::Invalid, cause))?;
             Command::Catalogue(change.clone())
         }
         PlacementOperation::Gather { auto: true } => Command::Arrange(Layout::Gathered),
@@ -421,7 +421,7 @@ pub(crate) fn command_of(
 /// Checks the name of a zone. An empty name stands for no zone.
 fn checked_zone(name: &str) -> Result<String, GroupRefusal> {
     let checked = if name.is_empty() { Ok(()) } else { check_zone(name) };
-    checked.map(|()| name.to_owned()).map_err(|cause| refusal(GroupReason::Invalid, cause))
+    checked.map(|()| name.to_owned()).map_err(|cause| refusal(GroupError::Invalid, cause))
 }
 
 const fn one() -> u16 {
@@ -436,7 +436,7 @@ fn expand_ranges(runs: &[(u16, u16)]) -> Result<Vec<Slot>, GroupRefusal> {
         let Some(run) = run.filter(|run| !run.is_empty()) else {
             let message =
                 format!("{first}-{last} is no run of slots: they are numbered 0 to 16383");
-            return Err(refusal(GroupReason::Invalid, message));
+            return Err(refusal(GroupError::Invalid, message));
         };
         slots.extend(run);
     }
@@ -445,11 +445,11 @@ fn expand_ranges(runs: &[(u16, u16)]) -> Result<Vec<Slot>, GroupRefusal> {
 
 pub(crate) fn refused_by_master(refused: &Refusal) -> GroupRefusal {
     let reason = match refused {
-        Refusal::NoChange => GroupReason::NoChange,
-        Refusal::Recovering => GroupReason::NotReady,
-        Refusal::UnknownNode(_) => GroupReason::UnknownNode,
-        Refusal::UnknownGroup(_) => GroupReason::UnknownGroup,
-        _ => GroupReason::Refused,
+        Refusal::NoChange => GroupError::NoChange,
+        Refusal::Recovering => GroupError::NotReady,
+        Refusal::UnknownNode(_) => GroupError::UnknownNode,
+        Refusal::UnknownGroup(_) => GroupError::UnknownGroup,
+        _ => GroupError::Refused,
     };
     GroupRefusal { reason, message: refused.to_string(), remedy: refused.remedy().to_owned() }
 }

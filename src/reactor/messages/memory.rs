@@ -1,5 +1,5 @@
-//! The messages about memory between a node's cores: for redistributing it (`state::memory::bank`) and for eviction
-//! surveys (`memory::surveying`).
+//! The messages about memory between a node's cores: for redistributing it (`state_bytes::memory::bank`) and for eviction
+//! polls (`memory::surveying`).
 
 use sunstar_base::GroupId;
 
@@ -11,13 +11,13 @@ pub struct MemoryMessage(pub(crate) Body);
 pub(crate) enum Body {
     RebalanceRequest,
     CollectUsage,
-    UsageReport(Summary),
-    AssignedShare(Portion),
+    UsageReport(CoreStats),
+    AssignedShare(CoreShare),
     /// To core 0: keys are to be evicted for a command.
     Shortfall(Shortfall),
     /// From core 0: ask the leaders of this core's groups for their sizes and eviction candidates.
-    EvictionSurvey,
-    /// To core 0: the leaders' answers to an eviction survey.
+    EvictionPoll,
+    /// To core 0: the leaders' answers to an eviction poll.
     EvictionReports(Vec<Report>),
     /// From core 0: the eviction quotas of the core's groups, and the node's evictable bytes that commands are using.
     EvictionQuotas(Vec<Quota>, u64),
@@ -29,23 +29,23 @@ pub(crate) struct Shortfall {
     /// The bytes that have to be freed.
     pub bytes: u64,
     /// The bytes of the node's data when the shortfall was found.
-    pub data: u64,
+    pub node_data_bytes: u64,
 }
 
-/// A group's sizes in an eviction survey, in bytes.
+/// A group's data sizes in bytes, as its leader reports them for deciding eviction quotas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     pub group: GroupId,
     /// The bytes of the group's data, excluding keys that are already being evicted.
-    pub data: u64,
+    pub size: u64,
     /// The part of `data` that another group may also count, or that no leader has confirmed.
-    pub uncertain: u64,
+    pub unconfirmed: u64,
     /// The part of `data` that the eviction policy may evict.
     pub evictable: u64,
     /// The part of `evictable` in keys that waiting commands use.
     pub in_use: u64,
     /// A sample of the group's evictable keys: the rank of each, and the bytes that it stands for.
-    pub ranks: Vec<(u64, u64)>,
+    pub sample: Vec<(u64, u64)>,
 }
 
 /// A request that a group evict a certain amount of data.
@@ -55,21 +55,20 @@ pub(crate) struct Quota {
     /// The most bytes to evict.
     pub bytes: u64,
     /// The data size below which the group stops evicting, so that quotas from several members do not add up.
-    pub floor: u64,
+    pub size_min: u64,
     /// Only keys that are at least as cold as this rank are evicted.
     pub rank_min: u64,
 }
 
-/// The memory usage of one or more cores, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UsageBytes {
-    pub state: u64,
-    /// The part of `state` that is data, and the part of that which may be evicted; 0 unless the cluster limits data.
-    pub data: u64,
+    pub state_bytes: u64,
+    /// The part of `state_bytes` that is data, and the part of that which may be evicted; 0 unless the cluster limits data.
+    pub data_bytes: u64,
     pub evictable: u64,
     /// The bytes of non-evictable data that prepared transactions are going to remove.
     pub pending_removal: u64,
-    /// The bytes of the states plus the memory reserved beyond them.
+    /// The bytes that the state machines use, plus the memory reserved for their growth.
     pub total: u64,
     /// The bytes of the snapshots being received.
     pub incoming_snapshots: u64,
@@ -82,10 +81,10 @@ pub(crate) struct UsageBytes {
 impl UsageBytes {
     pub(crate) fn combine(self, other: Self, by: fn(u64, u64) -> u64) -> Self {
         Self {
-            state: by(self.state, other.state),
+            state_bytes: by(self.state_bytes, other.state_bytes),
             evictable: by(self.evictable, other.evictable),
             pending_removal: by(self.pending_removal, other.pending_removal),
-            data: by(self.data, other.data),
+            data_bytes: by(self.data_bytes, other.data_bytes),
             total: by(self.total, other.total),
             incoming_snapshots: by(self.incoming_snapshots, other.incoming_snapshots),
             cow_images: by(self.cow_images, other.cow_images),
@@ -107,23 +106,23 @@ pub(crate) struct MemoryDemand {
 
 /// A core's memory usage and demand, as reported for redistributing the node's memory.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Summary {
+pub(crate) struct CoreStats {
     pub usage: UsageBytes,
     pub demand: MemoryDemand,
 }
 
 /// The share of the node's memory that is assigned to one core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Portion {
+pub(crate) struct CoreShare {
     /// The bytes that the core may use or reserve; 0 while the node exceeds its limit.
     pub bytes: u64,
     /// The core's part of the node's memory as the status shows it. The parts of all cores add up
     /// to the whole.
     pub displayed_bytes: u64,
-    /// The size that the core's states may reach through entries for which it has reserved nothing.
+    /// The total bytes that the core's state machines may reach through entries without a memory reservation.
     pub state_bytes_max: u64,
     /// The memory that the other cores hold.
-    pub other_cores: UsageBytes,
+    pub other_cores_usage: UsageBytes,
     /// Whether some core needs more memory than is free, so that unused reservations must be released.
     pub is_contended: bool,
     /// Whether a core with higher priority than this one needs memory.

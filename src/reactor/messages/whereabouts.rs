@@ -17,7 +17,6 @@ pub struct GroupLocation {
 }
 
 impl GroupLocation {
-    /// Whether the group is known to have ever had a leader.
     pub(crate) fn has_had_leader(&self) -> bool {
         self.term > Term(0)
     }

@@ -12,14 +12,14 @@ use crate::state::movement::view::{MoveResources, View};
 
 impl Replica {
     /// Whether this replica is the leader that decides about its group's slots.
-    pub(super) fn leads_movement(&self) -> bool {
+    pub(super) fn leads_slot_moves(&self) -> bool {
         let leads = self.may_decide() && self.is_hosted();
         let has_slots = self.group != META && self.group.lane() == 0;
         // Until a leader has applied an entry of its own term, earlier leaders' migration entries may be unapplied.
         leads && has_slots && self.has_applied_own_term()
     }
 
-    /// Whether the group has yet to follow the map of epoch `newest`, or to report that it has.
+    /// Whether the group still has to converge to the shard map of epoch `newest`, or to report its progress.
     fn has_pending_moves(&self, newest: u64) -> bool {
         self.slots.has_moving_slots()
             || self.slots.epoch() < newest
@@ -35,9 +35,10 @@ impl Replica {
         self.slots.halt().is_some() || self.must_repeat_recovery(in_force)
     }
 
-    /// Whether the leader has something new to decide about its group's slots.
+    /// Whether the leader needs to run a slot migration step.
     pub(super) fn needs_step(&self, newest: u64, in_force: ClusterVersion) -> bool {
-        if !self.leads_movement() || !(self.has_pending_moves(newest) || self.is_halted(in_force)) {
+        if !self.leads_slot_moves() || !(self.has_pending_moves(newest) || self.is_halted(in_force))
+        {
             return self.moves.term.is_some();
         }
         self.moves.term != Some(self.raft.term())
@@ -58,7 +59,7 @@ impl Replica {
         now: Time,
     ) -> MoveEffects {
         let is_halted = self.is_halted(resources.cluster_version);
-        if !self.leads_movement() || !(self.has_pending_moves(map.epoch) || is_halted) {
+        if !self.leads_slot_moves() || !(self.has_pending_moves(map.epoch) || is_halted) {
             self.moves.reset();
             return MoveEffects::default();
         }
@@ -73,7 +74,7 @@ impl Replica {
         resources: MoveResources,
         now: Time,
     ) -> MoveEffects {
-        if !self.leads_movement() {
+        if !self.leads_slot_moves() {
             return MoveEffects::default();
         }
         let is_halted = self.is_halted(resources.cluster_version);
@@ -88,8 +89,8 @@ impl Replica {
             self.last_control_index = Index::ZERO;
             self.moves.begin_term(term);
         }
-        let in_flight = self.has_control_in_flight();
+        let is_changing = self.has_control_in_flight();
         let Self { group, machine, slots, moves, .. } = self;
-        (moves, View { group: *group, machine, slots, in_flight, resources })
+        (moves, View { group: *group, machine, slots, is_changing, resources })
     }
 }

@@ -38,7 +38,6 @@ impl Movement {
 }
 
 impl Replica {
-    /// Records a member's report that its disk is full.
     pub(super) fn record_full_disk(&mut self, node: NodeId, now: Time) {
         let since = self.disk_full_since(node, now).unwrap_or(now);
         self.moves.full_disks.insert(node, (since, now));

@@ -51,30 +51,27 @@ use std::collections::{BTreeSet, VecDeque};
 use sunstar_base::collections::VecSet;
 use sunstar_base::{AlignedBuf, GroupId, Time};
 
-use self::paths::{Origin, Paths};
+use self::paths::{LeaderPaths, MessageOrigin};
 
 /// A core's queues and timers for moving slots.
 #[derive(Debug)]
 pub(crate) struct Movement {
     /// Messages that wait for the end of the event-loop turn, oldest first: each with the group that it is for, and its
     /// origin if that is another node.
-    inbox: VecDeque<(GroupId, Option<Origin>, AlignedBuf)>,
+    inbox: VecDeque<(GroupId, Option<MessageOrigin>, AlignedBuf)>,
     /// The positions of the replicas that take a slot migration step in the next event-loop turn.
     ready_replicas: VecSet<usize>,
     /// The times of the replicas' scheduled migration steps: `replicas[i].moves.next_step_at`.
     timers: BTreeSet<(Time, usize)>,
     /// The positions of the leaders that have reserved capacity for incoming slots.
     reserving_replicas: VecSet<usize>,
-    /// Replicas that export slots.
     exporting_replicas: VecSet<usize>,
     /// Replicas that have dropped slots whose memory is not freed yet.
     reclaiming_replicas: VecSet<usize>,
-    /// When to free more of the dropped slots.
     reclaim_at: Option<Time>,
     /// When to next report the full disk to the other voters.
     full_disk_report_at: Option<Time>,
-    /// The paths by which other groups' leaders are reached.
-    paths: Paths,
+    paths: LeaderPaths,
 }
 
 impl Movement {
@@ -88,11 +85,10 @@ impl Movement {
             reclaiming_replicas: VecSet::new(),
             reclaim_at: None,
             full_disk_report_at: None,
-            paths: Paths::new(seed),
+            paths: LeaderPaths::new(seed),
         }
     }
 
-    /// Returns when slot migration next has work to do.
     pub(crate) fn deadline(&self) -> Option<Time> {
         if !self.inbox.is_empty() || !self.ready_replicas.is_empty() {
             return Some(Time(0));
@@ -106,7 +102,6 @@ impl Movement {
         !self.exporting_replicas.is_empty()
     }
 
-    /// How many messages wait in the inbox.
     pub(crate) fn inbox_len(&self) -> usize {
         self.inbox.len()
     }

@@ -23,9 +23,8 @@ use sunstar_base::{GroupId, Micros, NodeId, Time};
 /// How long a path counts as working after a message from a group's leader arrived over it.
 const PATH_TTL: Micros = Micros::from_secs(1);
 
-/// Where a message came from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct MessageOrigin {
     /// The group whose leader sent the message.
     pub sender: GroupId,
     /// The node that the message came from: the leader's own, or a relay.
@@ -45,7 +44,7 @@ pub(crate) enum Route {
 
 /// The paths over which the latest messages from one group's leader arrived.
 #[derive(Clone, Copy, Debug, Default)]
-struct Path {
+struct LeaderPath {
     /// The leader's node, and when its last direct message arrived.
     direct: Option<(NodeId, Time)>,
     /// The node that last relayed a message from the leader, and when.
@@ -54,36 +53,35 @@ struct Path {
 
 /// What a core knows of paths to the leaders of other groups.
 #[derive(Debug)]
-pub(super) struct Paths {
+pub(super) struct LeaderPaths {
     /// The paths to the groups whose leaders have sent messages to this core.
-    by_group: VecMap<GroupId, Path>,
+    by_group: VecMap<GroupId, LeaderPath>,
     /// Chooses the nodes that are asked to relay a message.
     random: fastrand::Rng,
 }
 
-impl Paths {
+impl LeaderPaths {
     pub(super) fn new(seed: u64) -> Self {
         Self { by_group: VecMap::new(), random: fastrand::Rng::with_seed(seed) }
     }
 
     /// Records the path of a message from the leader of `origin.sender`. `passed` means that it was relayed.
-    pub(super) fn record(&mut self, now: Time, origin: Origin, passed: bool) {
+    pub(super) fn record(&mut self, now: Time, origin: MessageOrigin, passed: bool) {
         let path = self.by_group.entry(origin.sender).or_default();
         if !passed {
-            *path = Path { direct: Some((origin.node, now)), relay: None };
+            *path = LeaderPath { direct: Some((origin.node, now)), relay: None };
         } else if path.direct.is_none_or(|(_, at)| now >= at + PATH_TTL) {
             path.relay = Some((origin.node, now));
         }
     }
 
     /// Returns the node, leader or relay, from which a message of `group`'s leader recently arrived.
-    pub(super) fn hop(&self, now: Time, group: GroupId) -> Option<NodeId> {
+    pub(super) fn last_hop(&self, now: Time, group: GroupId) -> Option<NodeId> {
         let path = self.by_group.get(&group)?;
         let (node, at) = path.relay.or(path.direct)?;
         (now < at + PATH_TTL).then_some(node)
     }
 
-    /// Up to `count` of `nodes`, chosen at random.
     pub(super) fn choose_random(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
         self.random.shuffle(&mut nodes);
         nodes.truncate(count);
@@ -98,17 +96,21 @@ mod tests {
     #[test]
     fn paths_expire_and_the_direct_one_is_preferred() {
         let (group, second) = (GroupId(3), Micros::from_secs(1));
-        let by = |node| Origin { sender: group, node: NodeId(node) };
-        let mut paths = Paths::new(1);
+        let by = |node| MessageOrigin { sender: group, node: NodeId(node) };
+        let mut paths = LeaderPaths::new(1);
         let begin = Time(5_000_000);
-        assert_eq!(paths.hop(begin, group), None);
+        assert_eq!(paths.last_hop(begin, group), None);
         paths.record(begin, by(2), true);
-        assert_eq!(paths.hop(begin, group), Some(NodeId(2)));
-        assert_eq!(paths.hop(begin + second, group), None, "silent since");
+        assert_eq!(paths.last_hop(begin, group), Some(NodeId(2)));
+        assert_eq!(paths.last_hop(begin + second, group), None, "silent since");
         paths.record(begin + second, by(1), false);
         paths.record(begin + second, by(2), true);
-        assert_eq!(paths.hop(begin + second, group), Some(NodeId(1)), "heard by itself just now");
+        assert_eq!(
+            paths.last_hop(begin + second, group),
+            Some(NodeId(1)),
+            "heard by itself just now"
+        );
         paths.record(begin + second + second, by(4), true);
-        assert_eq!(paths.hop(begin + second + second, group), Some(NodeId(4)));
+        assert_eq!(paths.last_hop(begin + second + second, group), Some(NodeId(4)));
     }
 }

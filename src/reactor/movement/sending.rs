@@ -6,7 +6,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::peer::PeerBody;
 
 use super::Movement;
-use super::paths::{Origin, Route};
+use super::paths::{MessageOrigin, Route};
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
@@ -33,7 +33,7 @@ impl Movement {
         host: &mut Host,
         now: Time,
         group: GroupId,
-        origin: Origin,
+        origin: MessageOrigin,
         sent: u8,
         frame: &[u8],
     ) {
@@ -41,7 +41,7 @@ impl Movement {
             return self.queue_message(&mut host.core, group, None, frame);
         }
         self.paths.record(now, origin, sent > 1);
-        if host.position(group).is_some_and(|i| host.replicas[i].is_leader()) {
+        if host.index_of(group).is_some_and(|i| host.replicas[i].is_leader()) {
             return self.queue_message(&mut host.core, group, Some(origin), frame);
         }
         let node = host.core.config.node;
@@ -84,7 +84,7 @@ impl Movement {
             return host.core.core_sends.push(CoreSend { to: home, message });
         }
         let is_up = host.core.peers.is_up(leader);
-        let to = match (by, self.paths.hop(now, group)) {
+        let to = match (by, self.paths.last_hop(now, group)) {
             (Route::Via(node), _) | (Route::LastKnown, Some(node))
                 if host.core.peers.is_up(node) =>
             {
@@ -124,7 +124,7 @@ impl Movement {
 }
 
 fn known_leader(host: &Host, group: GroupId) -> Option<NodeId> {
-    let here = host.position(group).and_then(|i| host.replicas[i].raft.leader());
+    let here = host.index_of(group).and_then(|i| host.replicas[i].raft.leader());
     here.or_else(|| host.core.known_leader(group))
 }
 

@@ -5,7 +5,7 @@ use sunstar_placement::{Command, META};
 use sunstar_wire::movement::Message;
 
 use super::Movement;
-use super::paths::{Origin, Route};
+use super::paths::{MessageOrigin, Route};
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
@@ -31,7 +31,7 @@ impl Movement {
         &mut self,
         core: &mut Core,
         group: GroupId,
-        origin: Option<Origin>,
+        origin: Option<MessageOrigin>,
         frame: &[u8],
     ) {
         if core.inbox_bytes + frame.len() <= INBOX_BYTES_MAX {
@@ -44,7 +44,7 @@ impl Movement {
     /// there is a new map.
     pub(crate) fn resend_progress(&mut self, host: &mut Host) {
         for i in 0..host.replicas.len() {
-            if host.replicas[i].leads_movement() {
+            if host.replicas[i].leads_slot_moves() {
                 self.schedule_report(host, i);
             }
         }
@@ -69,9 +69,9 @@ impl Movement {
     pub(crate) fn next_message(
         &mut self,
         host: &mut Host,
-    ) -> Option<(GroupId, Option<Origin>, AlignedBuf)> {
+    ) -> Option<(GroupId, Option<MessageOrigin>, AlignedBuf)> {
         let (group, origin, frame) = self.inbox.pop_front()?;
-        if host.position(group).is_some_and(|i| host.replicas[i].machine.is_suspended()) {
+        if host.index_of(group).is_some_and(|i| host.replicas[i].machine.is_suspended()) {
             self.inbox.push_back((group, origin, frame));
             return None;
         }
@@ -108,7 +108,7 @@ impl Movement {
     pub(crate) fn schedule_work(&mut self, host: &mut Host, i: usize) {
         let replica = &host.replicas[i];
         let term = replica.raft.term();
-        if replica.leads_movement() && replica.moves.reported_term != term {
+        if replica.leads_slot_moves() && replica.moves.reported_term != term {
             self.schedule_report(host, i);
         } else if replica.needs_step(host.core.migration_map().epoch, host.core.cluster_version()) {
             self.ready_replicas.insert(i);
@@ -123,29 +123,30 @@ impl Movement {
     #[inline]
     pub(crate) fn wake_on_capacity(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
-        if replica.take_capacity_grew_flag() && replica.moves.importer.shortfall().is_some() {
+        if replica.take_capacity_grew_flag()
+            && replica.moves.importer.capacity_shortfall().is_some()
+        {
             self.ready_replicas.insert(i);
         }
     }
 
-    /// Adds the memory that the exports of slots hold to `costs`.
     pub(crate) fn measure_exports(&mut self, host: &mut Host, now: Time, costs: &mut Vec<Cost>) {
         self.exporting_replicas.retain(|&i| {
             let replica = &mut host.replicas[i];
-            replica.moves.exporter.measure(now, &replica.machine, costs);
+            replica.moves.exporter.add_costs(now, &replica.machine, costs);
             replica.moves.exporter.has_exports()
         });
     }
 
-    /// The keys of dropped slots and discarded states whose memory is not freed yet.
+    /// Returns the number of keys in dropped slots and discarded state machines whose memory is not freed yet.
     pub(crate) fn unreclaimed_keys(&self, host: &Host) -> u64 {
         let reclaiming = self.reclaiming_replicas.iter();
         let dropped = reclaiming.map(|&i| host.replicas[i].machine.unreclaimed_keys() as u64);
-        dropped.sum::<u64>() + host.core.garbage.keys() as u64
+        dropped.sum::<u64>() + host.core.garbage.key_count() as u64
     }
 
-    /// Frees the memory of dropped slots and discarded states, up to the limit for one event-loop turn.
-    pub(crate) fn reclaim(&mut self, host: &mut Host, now: Time) {
+    /// Frees the memory of dropped slots and discarded state machines, up to the limit for one event-loop turn.
+    pub(crate) fn reclaim_memory(&mut self, host: &mut Host, now: Time) {
         host.core.reclaim_memory(now);
         if self.reclaim_at.is_none_or(|at| at > now) {
             return;
@@ -154,7 +155,7 @@ impl Movement {
         let replicas = &mut host.replicas;
         self.reclaiming_replicas.retain(|&i| {
             let machine = &mut replicas[i].machine;
-            more |= machine.reclaim(KEYS_FREED_PER_TURN);
+            more |= machine.free_dropped_keys(KEYS_FREED_PER_TURN);
             machine.unreclaimed_keys() > 0
         });
         let held = !self.reclaiming_replicas.is_empty();
@@ -168,7 +169,7 @@ impl Movement {
         host: &mut Host,
         now: Time,
         i: usize,
-        origin: Option<Origin>,
+        origin: Option<MessageOrigin>,
         message: Message<'_>,
         length: usize,
     ) -> usize {
@@ -204,7 +205,7 @@ impl Movement {
         let promised =
             self.reserving_replicas.iter().flat_map(|&i| host.replicas[i].slot_reservations());
         promised.for_each(|bytes| capacity.deduct_log(bytes));
-        let time = host.replicas[i].time.estimate_log_time(now);
+        let log_time = host.replicas[i].time.estimate_log_time(now);
         let (map_epoch, cluster_version) =
             (host.core.migration_map().epoch, host.core.cluster_version());
         let has_image_pressure = host.core.has_image_pressure();
@@ -212,8 +213,8 @@ impl Movement {
             capacity,
             disk_full,
             has_image_pressure,
-            piece_bytes: config.piece_bytes.min(config.entry_bytes_max()),
-            time,
+            chunk_bytes: config.slot_chunk_bytes.min(config.entry_bytes_max()),
+            log_time,
             map_epoch,
             cluster_version,
         }
@@ -225,7 +226,7 @@ impl Movement {
         host: &mut Host,
         now: Time,
         i: usize,
-        origin: Option<Origin>,
+        origin: Option<MessageOrigin>,
         effects: MoveEffects,
     ) {
         if host.replicas[i].slot_reservations().any(|bytes| bytes > 0) {
@@ -235,7 +236,7 @@ impl Movement {
         }
         let replica = &mut host.replicas[i];
         let (promised, lacking) =
-            (replica.slot_reservations().sum(), replica.moves.importer.shortfall());
+            (replica.slot_reservations().sum(), replica.moves.importer.capacity_shortfall());
         replica.reserve_for_slots(&mut host.core, now, promised, lacking);
         self.wake_on_capacity(host, i);
         if host.replicas[i].moves.exporter.has_exports() {
@@ -286,7 +287,7 @@ impl Movement {
 
 /// Drops the export of a slot, so that the destination group restarts the transfer.
 pub(crate) fn drop_export(host: &mut Host, group: GroupId, slot: Slot) {
-    if let Some(i) = host.position(group) {
+    if let Some(i) = host.index_of(group) {
         host.replicas[i].moves.exporter.drop_export(slot);
     }
 }

@@ -15,7 +15,6 @@ const GRACE_TIMEOUTS: u64 = 4;
 /// The maximum number of election timeouts for which batches are assumed to be in transit.
 const QUEUE_TIMEOUTS_MAX: u64 = 60;
 
-/// The large batches that a core has sent.
 #[derive(Debug, Default)]
 pub(crate) struct LargeBatches {
     /// When a slow link would have delivered all large batches sent so far.
@@ -23,7 +22,6 @@ pub(crate) struct LargeBatches {
 }
 
 impl LargeBatches {
-    /// Records that a batch of `bytes` bytes was sent.
     #[inline]
     pub(crate) fn record(&mut self, now: Time, bytes: u64, election_timeout: Micros) {
         if bytes >= SLOW_LINK_BYTES_PER_TIMEOUT {

@@ -35,12 +35,11 @@ struct Peer {
     version: Option<ClusterVersion>,
 }
 
-/// Another node's clocks.
 #[derive(Clone, Copy, Debug)]
 struct NodeClock {
     /// The node's monotonic clock at local time `received_at`. The highest reading counts, because it spent the least
     /// time in transit.
-    reading: Time,
+    monotonic_time: Time,
     received_at: Time,
     /// The offset from the node's monotonic clock to its wall clock. It changes only when the wall clock is set,
     /// regardless of message delays.
@@ -118,17 +117,15 @@ impl Peers {
         self.reported_version(node).unwrap_or(ClusterVersion::FIRST)
     }
 
-    /// Returns the highest supported version that a node has reported since it came up.
     pub(crate) fn reported_version(&self, node: NodeId) -> Option<ClusterVersion> {
         self.up.get(&node)?.version
     }
 
     /// Returns the highest cluster version supported by this node and by all peers that have reported theirs.
     pub(crate) fn version_max(&self) -> ClusterVersion {
-        self.up.values().filter_map(|peer| peer.version).fold(self.versions.knows, Ord::min)
+        self.up.values().filter_map(|peer| peer.version).fold(self.versions.newest, Ord::min)
     }
 
-    /// Records the incarnation as which a node was reached.
     pub(crate) fn record_identity(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
         self.identities.insert(node, (incarnation, first));
     }
@@ -175,20 +172,19 @@ impl Peers {
 
     /// Records a node's clocks. Returns whether its wall clock's offset is new.
     pub(crate) fn record_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
-        let wall_offset = clock.wall.0.saturating_sub(clock.clock.0);
-        let told = NodeClock { reading: clock.clock, received_at: now, wall_offset };
+        let wall_offset = clock.wall_time.0.saturating_sub(clock.clock.0);
+        let told = NodeClock { monotonic_time: clock.clock, received_at: now, wall_offset };
         let known = self.clocks.insert(node, told);
         let Some(known) = known else { return true };
-        if known.reading + now.since(known.received_at) > told.reading {
+        if known.monotonic_time + now.since(known.received_at) > told.monotonic_time {
             self.clocks.insert(node, NodeClock { wall_offset, ..known });
         }
         known.wall_offset != wall_offset
     }
 
-    /// The wall clock of `node` at `now`, if the node has reported it since it came up.
     pub(crate) fn wall_clock_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
-        let &NodeClock { reading, received_at, wall_offset } = self.clocks.get(&node)?;
-        Some(WallTime((reading + now.since(received_at)).0.saturating_add(wall_offset)))
+        let &NodeClock { monotonic_time, received_at, wall_offset } = self.clocks.get(&node)?;
+        Some(WallTime((monotonic_time + now.since(received_at)).0.saturating_add(wall_offset)))
     }
 
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
@@ -200,7 +196,6 @@ impl Peers {
         self.up.keys().copied().collect()
     }
 
-    /// Since when a node is up, if it is.
     pub(crate) fn up_since(&self, node: NodeId) -> Option<Time> {
         self.up.get(&node).map(|peer| peer.up_since)
     }
@@ -212,14 +207,14 @@ impl Peers {
 
     /// Queues a Raft message. One to a node that is not up is dropped: Raft sends again.
     pub(crate) fn send(&mut self, group: GroupId, message: &raft::Message) {
-        if let Some(outgoing) = self.outgoing(message.to, group) {
+        if let Some(outgoing) = self.batch_for_group(message.to, group) {
             convert::push_message(&mut outgoing.builder, group, message);
         }
     }
 
     /// Queues this node's clocks for the core of `to` that has the group named in `clock`.
     pub(crate) fn send_clock(&mut self, to: NodeId, clock: PeerClock) {
-        if let Some(outgoing) = self.outgoing(to, clock.group) {
+        if let Some(outgoing) = self.batch_for_group(to, clock.group) {
             outgoing.builder.push_clock(clock);
         }
     }
@@ -234,7 +229,7 @@ impl Peers {
     ) -> bool {
         self.sent_map |=
             self.is_hub() && matches!(body, PeerBody::Map { body, .. } if !body.is_empty());
-        self.outgoing(to, group).is_some_and(|outgoing| {
+        self.batch_for_group(to, group).is_some_and(|outgoing| {
             outgoing.builder.push(group, term, body);
             true
         })
@@ -243,7 +238,8 @@ impl Peers {
     /// Ends the frame of the messages just queued for `group`, so that the receiver need not wait for later ones.
     pub(crate) fn end_frame(&mut self, to: NodeId, group: GroupId) {
         let (versions, users_version) = (self.versions, self.users_version);
-        if let Some(outgoing) = self.outgoing(to, group).filter(|it| !it.builder.is_empty()) {
+        if let Some(outgoing) = self.batch_for_group(to, group).filter(|it| !it.builder.is_empty())
+        {
             outgoing.close_frame(versions, users_version);
         }
     }
@@ -256,7 +252,6 @@ impl Peers {
         }
     }
 
-    /// Moves the event-loop turn's batches to `effects`.
     pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
         for (&to, outgoing) in &mut self.batches {
             if !outgoing.builder.is_empty() {
@@ -269,12 +264,12 @@ impl Peers {
         }
         if std::mem::take(&mut self.sent_map) {
             self.batches.clear();
-        } else if !self.mesh.unwatched.is_empty() {
-            self.batches.retain(|to, _| !self.mesh.unwatched.contains(&to.node));
+        } else if !self.mesh.unwatched_nodes.is_empty() {
+            self.batches.retain(|to, _| !self.mesh.unwatched_nodes.contains(&to.node));
         }
     }
 
-    fn outgoing(&mut self, node: NodeId, group: GroupId) -> Option<&mut OutgoingBatch> {
+    fn batch_for_group(&mut self, node: NodeId, group: GroupId) -> Option<&mut OutgoingBatch> {
         let smp = self.up.get(&node)?.smp;
         Some(self.batch_for(PeerCore { node, core: ShardMap::home_core(group, smp) }))
     }
@@ -294,10 +289,10 @@ pub(super) struct PartialMesh {
     /// The largest cluster in which every node monitors all others; `None` if there is no limit.
     full_mesh_nodes_max: Option<usize>,
     /// The nodes that are not monitored, as last reported in `Effects::unwatched_nodes`.
-    pub(super) unwatched: BTreeSet<NodeId>,
+    pub(super) unwatched_nodes: BTreeSet<NodeId>,
     /// Whether this node hosts group 0 in a cluster too large for a full mesh, and so relays announcements.
     is_hub: bool,
-    /// Whether `unwatched` and `is_hub` must be recomputed at the end of the event-loop turn.
+    /// Whether `unwatched_nodes` and `is_hub` must be recomputed at the end of the event-loop turn.
     is_stale: bool,
 }
 

@@ -22,7 +22,7 @@ use crate::effects::Effects;
 impl Peers {
     /// The nodes that get this core's broadcasts, in order.
     pub(crate) fn broadcast_targets(&self) -> Vec<NodeId> {
-        self.up.keys().copied().filter(|node| !self.mesh.unwatched.contains(node)).collect()
+        self.up.keys().copied().filter(|node| !self.mesh.unwatched_nodes.contains(node)).collect()
     }
 
     /// Whether this node hosts group 0 in a large cluster, and so relays announcements between unconnected nodes.
@@ -30,7 +30,7 @@ impl Peers {
         self.mesh.is_hub
     }
 
-    pub(crate) const fn limit_mesh(&mut self, nodes: usize) {
+    pub(crate) const fn set_full_mesh_limit(&mut self, nodes: usize) {
         self.mesh.full_mesh_nodes_max = Some(nodes);
         self.invalidate_mesh();
     }
@@ -42,13 +42,12 @@ impl Peers {
 
     /// Marks the set of unmonitored nodes as stale if it has a member of this group. Idle groups need the failure detector.
     pub(crate) fn watch_group_peers(&mut self, group: GroupId, raft: &Raft) {
-        let PartialMesh { unwatched, is_stale, .. } = &mut self.mesh;
-        if !unwatched.is_empty() {
-            *is_stale |= group == META || group_peers(raft).any(|it| unwatched.contains(&it));
+        let PartialMesh { unwatched_nodes, is_stale, .. } = &mut self.mesh;
+        if !unwatched_nodes.is_empty() {
+            *is_stale |= group == META || group_peers(raft).any(|it| unwatched_nodes.contains(&it));
         }
     }
 
-    /// Whether [`Self::recompute_mesh`] is due.
     pub(crate) const fn is_mesh_stale(&self) -> bool {
         self.mesh.is_stale
     }
@@ -77,9 +76,9 @@ impl Peers {
 
         let known = &mut self.mesh;
         let becomes_hub = !std::mem::replace(&mut known.is_hub, is_hub) && is_hub;
-        let before = std::mem::replace(&mut known.unwatched, nodes);
-        if known.unwatched != before {
-            effects.unwatched_nodes = Some(known.unwatched.clone());
+        let before = std::mem::replace(&mut known.unwatched_nodes, nodes);
+        if known.unwatched_nodes != before {
+            effects.unwatched_nodes = Some(known.unwatched_nodes.clone());
         }
         let mut behind = self.broadcast_targets();
         behind.retain(|node| becomes_hub || before.contains(node));

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{
-    Answer, Batch, BatchId, Interest, Kind, Notifications, Packet, Request,
+    Answer, Batch, BatchId, ChannelFilter, Kind, Notifications, Packet, Request,
 };
 
-use super::stream::{RESEND_AFTER, Stream, Submission};
+use super::stream::{QueuedBatch, RESEND_AFTER, Stream};
 
 /// The approximate limit on Pub/Sub bytes in flight to another node. Raft messages may queue behind them.
 pub(super) const REMOTE_WINDOW_BYTES: usize = 256 << 10;
@@ -67,10 +67,9 @@ pub(crate) struct Broker {
     last_received: VecMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
     pub(super) notifications: Notifications,
     /// The subscription filter of each core of this node. A core without a filter gets all messages.
-    subscription_filters: VecMap<CoreId, Interest>,
+    subscription_filters: VecMap<CoreId, ChannelFilter>,
     /// The IDs of undelivered batches with messages published by scripts, each with its deadline.
     script_batches: VecDeque<(u64, Time)>,
-    /// When `flush` is due.
     flush_at: Option<Time>,
     /// The packets to send at the end of the event-loop turn.
     pub(super) packets: Vec<(Endpoint, Packet)>,
@@ -120,7 +119,7 @@ impl Broker {
     ) {
         let core = self.core;
         let peers = nodes.map(|node| Endpoint::Peer(PeerCore { node, core }));
-        self.fan_out(now, ticket.map(Caller::Ticket), self.local_ends(&batch).chain(peers), batch);
+        self.fan_out(now, ticket.map(Caller::Ticket), self.local_sinks(&batch).chain(peers), batch);
     }
 
     pub(super) fn refuse(&mut self, now: Time, ticket: u64) {
@@ -132,11 +131,11 @@ impl Broker {
         self.flush_at = Some(now);
         match (packet, from) {
             (Packet::Batch(id, batch), Endpoint::Peer(peer)) => {
-                if self.admit(peer, id) {
+                if self.admit_if_new(peer, id) {
                     self.fan_out(
                         now,
                         Some(Caller::Broker(from, id)),
-                        self.local_ends(&batch),
+                        self.local_sinks(&batch),
                         batch,
                     );
                 }
@@ -165,7 +164,7 @@ impl Broker {
         }
     }
 
-    /// Sends what can be sent, and stops waiting for nodes that do not answer.
+    /// Sends the queued Pub/Sub batches that are ready, and stops waiting for unresponsive nodes.
     pub(super) fn flush(&mut self, now: Time, contact: impl Fn(NodeId) -> NodeStatus) {
         let (mut released, mut needs_timer) = (Vec::new(), false);
         self.last_id += 1;
@@ -198,8 +197,8 @@ impl Broker {
         self.flush_at = needs_timer.then(|| now + RESEND_AFTER);
     }
 
-    /// Whether a batch is new. A repeated one is acknowledged again.
-    fn admit(&mut self, from: PeerCore, id: BatchId) -> bool {
+    /// Returns whether a received Pub/Sub batch is new. A duplicate is acknowledged again.
+    fn admit_if_new(&mut self, from: PeerCore, id: BatchId) -> bool {
         match self.last_received.get(&from) {
             Some((last, Some(answers))) if *last == id => {
                 self.packets.push((Endpoint::Peer(from), Packet::Ack(id, answers.clone())));
@@ -224,16 +223,17 @@ impl Broker {
             match request {
                 Request::Configure(setting) => self.notifications = self.notifications.max(setting),
                 Request::SetFilter(core, interest) => {
-                    _ = self.subscription_filters.insert(core, Interest(*interest));
+                    _ = self.subscription_filters.insert(core, ChannelFilter(*interest));
                 }
                 _ => {}
             }
         }
         self.last_id += 1;
-        let (batch, job, mut pending_acks) = (Rc::new(batch), requester.map(|_| self.last_id), 0);
+        let (batch, fan_out_job, mut pending_acks) =
+            (Rc::new(batch), requester.map(|_| self.last_id), 0);
         let id = BatchId { run_id: self.run_id, number: self.last_id };
         for party in parties {
-            let parcel = Submission { id, batch: batch.clone(), submitted_at: now, job };
+            let parcel = QueuedBatch { id, batch: batch.clone(), submitted_at: now, fan_out_job };
             pending_acks += usize::from(self.streams.entry(party).or_default().push(parcel));
         }
         if let Some(requester) = requester {
@@ -251,7 +251,7 @@ impl Broker {
         let mut answers = answers.into_iter().skip(skipped);
         for parcel in parcels {
             let own = answers.by_ref().take(parcel.batch.count());
-            match parcel.job {
+            match parcel.fan_out_job {
                 Some(job) => self.add_answers(job, own),
                 None => own.for_each(drop),
             }
@@ -282,7 +282,7 @@ impl Broker {
     }
 
     /// The core's own gateway, and the node's other cores that may need `batch`.
-    fn local_ends(&self, batch: &Batch) -> impl Iterator<Item = Endpoint> + use<> {
+    fn local_sinks(&self, batch: &Batch) -> impl Iterator<Item = Endpoint> + use<> {
         let bits = if self.subscription_filters.is_empty() { None } else { filter_bits(batch) };
         let party = |core| match (self.subscription_filters.get(&core), &bits) {
             _ if core == self.core => Some(Endpoint::Gateway),
@@ -302,8 +302,8 @@ fn filter_bits(batch: &Batch) -> Option<Vec<usize>> {
     let mut bits = Vec::new();
     for request in batch.requests() {
         let Request::Publish(kind, channel, _) = request else { return None };
-        bits.push(Interest::bit_of(kind, channel));
-        bits.extend((kind == Kind::Channel).then(|| Interest::bit_of(Kind::Pattern, b"")));
+        bits.push(ChannelFilter::bit_of(kind, channel));
+        bits.extend((kind == Kind::Channel).then(|| ChannelFilter::bit_of(Kind::Pattern, b"")));
     }
     Some(bits)
 }

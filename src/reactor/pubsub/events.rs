@@ -10,7 +10,7 @@ use sunstar_kv::{Event, Machine};
 use sunstar_wire::pubsub::{Audience, Batch, Kind, Notifications, Request};
 
 use super::broker::Broker;
-use super::routes::Nodes;
+use super::routes::ClusterNodes;
 
 /// The approximate size of a batch of events. The broker never splits a batch.
 const BATCH_BYTES: usize = 64 << 10;
@@ -34,19 +34,20 @@ impl Publisher {
         self.led_term = Some(term);
     }
 
-    /// Tells `machine` whether to record the events of the next entry. `term` is the entry's, if it
-    /// is of the group's own log.
+    /// Sets whether `machine` records keyspace events for the next entry. `term` is that entry's term, or `None` if it
+    /// comes from a secondary lane.
     #[inline]
     pub(crate) fn prepare(&mut self, machine: &mut Machine, broker: &Broker, term: Option<Term>) {
         let (Self { led_term, applied_term }, setting) = (self, &broker.notifications);
         *applied_term = term.or(*applied_term);
-        let classes = if setting.has(b'K') || setting.has(b'E') { setting.classes } else { 0 };
+        let classes =
+            if setting.has_class(b'K') || setting.has_class(b'E') { setting.classes } else { 0 };
         machine.record_events((led_term.is_some() && led_term == applied_term).then_some(classes));
     }
 }
 
 impl Broker {
-    pub(crate) fn submit_events(&mut self, nodes: Nodes<'_>, now: Time, events: &[Event]) {
+    pub(crate) fn submit_events(&mut self, nodes: ClusterNodes<'_>, now: Time, events: &[Event]) {
         let setting = self.notifications;
         let audience = |event: &Event| match event {
             Event::Key { .. } if !setting.to_all_nodes => Audience::Node,
@@ -78,7 +79,7 @@ fn push_event(event: &Event, setting: &Notifications, batch: &mut Batch) {
             for (letter, prefix, subject, message) in
                 [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)]
             {
-                if setting.has(letter) {
+                if setting.has_class(letter) {
                     let channel =
                         [format!("__{prefix}@{database}__:").as_bytes(), subject].concat();
                     batch.push(Request::Publish(Kind::Channel, &channel, message));

@@ -6,22 +6,21 @@ use sunstar_wire::peer::PeerBody;
 use sunstar_wire::pubsub::{Audience, Batch, Packet, Request, ToBroker, ToGateway};
 
 use super::broker::{Broker, Endpoint, NodeStatus};
-use super::stream::RETENTION;
+use super::stream::UNREACHABLE_QUEUE_TTL;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::peers::Peers;
 
-/// The nodes that a broker may send to.
 #[derive(Clone, Copy)]
-pub(crate) struct Nodes<'a> {
-    pub own: NodeId,
+pub(crate) struct ClusterNodes<'a> {
+    pub local_node: NodeId,
     pub map: &'a ShardMap,
     pub peers: &'a Peers,
 }
 
 impl Broker {
-    pub(crate) fn handle_gateway(&mut self, nodes: Nodes<'_>, now: Time, message: ToBroker) {
+    pub(crate) fn handle_gateway(&mut self, nodes: ClusterNodes<'_>, now: Time, message: ToBroker) {
         match message {
-            ToBroker::Served(id, answers) => {
+            ToBroker::BatchServed(id, answers) => {
                 self.receive(now, Endpoint::Gateway, Packet::Ack(id, answers));
             }
             ToBroker::Submit(ticket, _, batch) if nodes.lack_support_for(&batch, now) => {
@@ -69,7 +68,7 @@ impl Broker {
         for (party, packet) in self.packets.drain(..) {
             match (party, packet) {
                 (Endpoint::Gateway, Packet::Batch(id, batch)) => {
-                    effects.pubsub.push(ToGateway::Serve(id, batch));
+                    effects.pubsub.push(ToGateway::ServeBatch(id, batch));
                 }
                 (Endpoint::Gateway, Packet::Ack(..)) => unreachable!("a gateway submits by ticket"),
                 (Endpoint::Core(to), packet) => {
@@ -82,13 +81,14 @@ impl Broker {
             }
         }
         effects.pubsub.extend(self.outcomes.drain(..).map(|(ticket, answers)| {
-            answers.map_or(ToGateway::Refused(ticket), |answers| ToGateway::Done(ticket, answers))
+            answers
+                .map_or(ToGateway::Refused(ticket), |answers| ToGateway::BatchDone(ticket, answers))
         }));
     }
 
     pub(super) fn submit_to(
         &mut self,
-        nodes: Nodes<'_>,
+        nodes: ClusterNodes<'_>,
         now: Time,
         ticket: Option<u64>,
         audience: Audience,
@@ -102,11 +102,11 @@ impl Broker {
             Audience::Group(_) | Audience::Cluster => (&nodes.map.nodes, &[]),
         };
         let all = all.iter().map(|node| node.id).chain(members.iter().copied());
-        self.submit(now, ticket, all.filter(|&node| node != nodes.own), batch);
+        self.submit(now, ticket, all.filter(|&node| node != nodes.local_node), batch);
     }
 }
 
-impl Nodes<'_> {
+impl ClusterNodes<'_> {
     fn lack_support_for(self, batch: &Batch, now: Time) -> bool {
         if batch.long_message().is_some() {
             return !self.peers.versions.in_force.rules().has_long_messages();
@@ -120,6 +120,6 @@ impl Nodes<'_> {
     fn is_upgrade_pending(self, now: Time) -> bool {
         let last_came = || self.map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
         !self.peers.versions.in_force.rules().has_pubsub()
-            && last_came().is_some_and(|at| now.since(at) >= RETENTION)
+            && last_came().is_some_and(|at| now.since(at) >= UNREACHABLE_QUEUE_TTL)
     }
 }

@@ -15,38 +15,38 @@ use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Request};
 pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// The bytes of long messages that may be queued. They are counted apart from other requests.
 const LONG_QUEUED_BYTES_MAX: usize = LONG_VALUE_MAX + QUEUED_BYTES_MAX;
-/// The approximate memory overhead of a queued submission, in bytes.
-const SUBMISSION_OVERHEAD: usize = 128;
+/// The approximate memory overhead of a queued Pub/Sub batch, in bytes.
+const QUEUED_BATCH_OVERHEAD: usize = 128;
 
 /// The pause before a batch is first sent again. It then doubles, up to [`ACK_TIMEOUT`].
 pub(super) const RESEND_AFTER: Micros = Micros::from_millis(100);
 /// How long publishers wait for a node that is up but does not acknowledge.
 pub(super) const ACK_TIMEOUT: Micros = Micros::from_secs(2);
 /// How long requests are kept for a node that cannot be reached.
-pub(super) const RETENTION: Micros = Micros::from_secs(10);
+pub(super) const UNREACHABLE_QUEUE_TTL: Micros = Micros::from_secs(10);
 
 /// Requests that were submitted together. All destinations share their bytes.
-pub(super) struct Submission {
+pub(super) struct QueuedBatch {
     pub(super) id: BatchId,
     pub(super) batch: Rc<Batch>,
     pub(super) submitted_at: Time,
     /// The job that waits for this destination's answers.
-    pub(super) job: Option<u64>,
+    pub(super) fan_out_job: Option<u64>,
 }
 
 #[derive(Default)]
 pub(super) struct Stream {
-    /// The submissions that are not acknowledged yet, those in flight first.
-    queue: VecDeque<Submission>,
-    /// The memory used by queued submissions, excluding long messages.
+    /// The unacknowledged Pub/Sub batches, starting with those in flight.
+    queue: VecDeque<QueuedBatch>,
+    /// The bytes of queued Pub/Sub batches, excluding long messages that are sent in chunks.
     bytes: usize,
     /// The memory used by queued long messages, which are sent in chunks.
     long_message_bytes: usize,
     /// If a long message with subscribers is first in the queue: the number of its bytes that are acknowledged.
     acked_bytes: Option<usize>,
     in_flight: Option<InFlightBatch>,
-    /// The submission time of the newest dropped request, until the destination has acknowledged the loss.
-    lost_at: Option<Time>,
+    /// When the newest dropped Pub/Sub request was queued, until the destination has acknowledged the loss.
+    newest_dropped_at: Option<Time>,
     /// Whether the destination is unresponsive, so that no publisher waits for it.
     is_stalled: bool,
 }
@@ -54,24 +54,24 @@ pub(super) struct Stream {
 struct InFlightBatch {
     number: u64,
     batch: Batch,
-    /// The number of queued submissions that the batch carries, after any loss report.
+    /// The number of queued batches combined into this one, not counting a leading notice of dropped messages.
     count: usize,
     /// If the batch leaves a long message unfinished: how many of its bytes have then been sent.
-    sent: Option<usize>,
-    /// The submission time of the newest dropped request, if the batch reports a loss.
-    lost_at: Option<Time>,
+    partial_bytes_sent: Option<usize>,
+    /// When the newest dropped Pub/Sub request was queued, if this batch reports a loss.
+    newest_dropped_at: Option<Time>,
     started_at: Time,
     resend_at: Time,
 }
 
-impl Submission {
+impl QueuedBatch {
     fn memory_cost(&self) -> usize {
-        self.batch.size() + SUBMISSION_OVERHEAD
+        self.batch.size() + QUEUED_BATCH_OVERHEAD
     }
 
     /// Appends to `batch` the chunk of this long message that follows its first `sent` bytes. Returns the total bytes
     /// then sent, or `None` after the last chunk.
-    fn push_piece(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
+    fn push_chunk(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
         let (kind, channel, message) = self.batch.long_message().expect("the caller has looked");
         let narrow = |bytes| u32::try_from(bytes).expect("the length of a blob");
         let Some(start) = sent else {
@@ -83,16 +83,16 @@ impl Submission {
         (end < message.len()).then_some(end)
     }
 
-    fn is_long(&self) -> bool {
+    fn has_long_message(&self) -> bool {
         self.batch.long_message().is_some()
     }
 }
 
 impl Stream {
-    /// Queues a submission. Returns whether its publisher must wait for this destination.
-    pub(super) fn push(&mut self, mut parcel: Submission) -> bool {
-        parcel.job.take_if(|_| self.is_stalled);
-        let is_awaited = parcel.job.is_some();
+    /// Queues a batch of Pub/Sub requests. Returns whether its publisher must wait for this destination.
+    pub(super) fn push(&mut self, mut parcel: QueuedBatch) -> bool {
+        parcel.fan_out_job.take_if(|_| self.is_stalled);
+        let is_awaited = parcel.fan_out_job.is_some();
         *self.byte_counter(&parcel) += parcel.memory_cost();
         self.queue.push_back(parcel);
         while (self.bytes > QUEUED_BYTES_MAX || self.long_message_bytes > LONG_QUEUED_BYTES_MAX)
@@ -114,25 +114,27 @@ impl Stream {
         }
         // Resend `notify-keyspace-events` after a loss, because a dropped request may have changed it.
         let report = |at| [Request::MessagesLost(now.since(at)), Request::Configure(setting)];
-        let mut batch: Batch = self.lost_at.into_iter().flat_map(report).collect();
-        let (mut count, mut sent) = (0, None);
-        if let Some(parcel) = self.queue.front().filter(|it| it.is_long()) {
-            (count, sent) = (1, parcel.push_piece(self.acked_bytes, size, &mut batch));
+        let mut batch: Batch = self.newest_dropped_at.into_iter().flat_map(report).collect();
+        let (mut count, mut partial_bytes_sent) = (0, None);
+        if let Some(parcel) = self.queue.front().filter(|it| it.has_long_message()) {
+            (count, partial_bytes_sent) =
+                (1, parcel.push_chunk(self.acked_bytes, size, &mut batch));
         } else {
             while let Some(parcel) =
-                self.queue.get(count).filter(|it| batch.size() < size && !it.is_long())
+                self.queue.get(count).filter(|it| batch.size() < size && !it.has_long_message())
             {
                 batch.append(&parcel.batch);
                 count += 1;
             }
         }
-        let (lost_at, started_at, resend_at) = (self.lost_at, now, now + RESEND_AFTER);
+        let (newest_dropped_at, started_at, resend_at) =
+            (self.newest_dropped_at, now, now + RESEND_AFTER);
         self.in_flight = Some(InFlightBatch {
             number,
             batch: batch.clone(),
             count,
-            sent,
-            lost_at,
+            partial_bytes_sent,
+            newest_dropped_at,
             started_at,
             resend_at,
         });
@@ -146,20 +148,21 @@ impl Stream {
         Some((flight.number, flight.batch.clone()))
     }
 
-    /// Handles the acknowledgement of batch `number`. Returns the completed submissions, and the offset of their
-    /// responses in `answers`.
+    /// Handles the acknowledgement of batch `number`. Returns the queued batches that it completes, and the offset of
+    /// their responses in `answers`.
     pub(super) fn acknowledge(
         &mut self,
         number: u64,
         answers: &[Answer],
-    ) -> Option<(Vec<Submission>, usize)> {
+    ) -> Option<(Vec<QueuedBatch>, usize)> {
         let flight = self.in_flight.take_if(|flight| flight.number == number)?;
-        self.lost_at.take_if(|at| flight.lost_at == Some(*at));
+        self.newest_dropped_at.take_if(|at| flight.newest_dropped_at == Some(*at));
         self.is_stalled = false;
         let has_subscribers =
             answers.len() == flight.batch.count() && answers.last().is_some_and(|it| it.count > 0);
-        self.acked_bytes =
-            flight.sent.filter(|&sent| flight.count > 0 && (sent > 0 || has_subscribers));
+        self.acked_bytes = flight
+            .partial_bytes_sent
+            .filter(|&sent| flight.count > 0 && (sent > 0 || has_subscribers));
         let done = if self.acked_bytes.is_some() { 0 } else { flight.count };
         let parcels: Vec<_> = self.queue.drain(..done).collect();
         for parcel in &parcels {
@@ -173,15 +176,16 @@ impl Stream {
         self.in_flight.as_ref().is_some_and(|flight| now.since(flight.started_at) >= ACK_TIMEOUT)
     }
 
-    /// Marks the destination as unresponsive and drops expired submissions. Returns the jobs that stop waiting for it.
+    /// Marks the destination as unresponsive and drops expired batches. Returns the jobs that stop waiting for it.
     pub(super) fn mark_stalled(&mut self, now: Time) -> Vec<u64> {
         let mut jobs = Vec::new();
         if !std::mem::replace(&mut self.is_stalled, true) {
-            jobs.extend(self.queue.iter_mut().filter_map(|parcel| parcel.job.take()));
+            jobs.extend(self.queue.iter_mut().filter_map(|parcel| parcel.fan_out_job.take()));
         }
-        while self.drop_oldest(|parcel| now.since(parcel.submitted_at) >= RETENTION) {}
-        self.in_flight
-            .take_if(|flight| flight.count == 0 && now.since(flight.started_at) >= RETENTION);
+        while self.drop_oldest(|parcel| now.since(parcel.submitted_at) >= UNREACHABLE_QUEUE_TTL) {}
+        self.in_flight.take_if(|flight| {
+            flight.count == 0 && now.since(flight.started_at) >= UNREACHABLE_QUEUE_TTL
+        });
         if self.queue.is_empty() {
             self.queue.shrink_to_fit();
         }
@@ -201,28 +205,28 @@ impl Stream {
         self.in_flight.is_some() || !self.queue.is_empty()
     }
 
-    /// Returns the ID of the oldest unacknowledged submission, unless the destination is unresponsive.
+    /// Returns the ID of the oldest unacknowledged Pub/Sub batch, unless the destination is unresponsive.
     pub(super) fn oldest_unacked(&self) -> Option<u64> {
         self.queue.front().filter(|_| !self.is_stalled).map(|parcel| parcel.id.number)
     }
 
-    /// Whether the destination has acknowledged every submission and every loss report.
+    /// Whether the destination has acknowledged every queued batch and every notice of dropped messages.
     pub(super) fn is_done(&self) -> bool {
-        self.queue.is_empty() && self.lost_at.is_none()
+        self.queue.is_empty() && self.newest_dropped_at.is_none()
     }
 
-    fn byte_counter(&mut self, parcel: &Submission) -> &mut usize {
-        if parcel.is_long() { &mut self.long_message_bytes } else { &mut self.bytes }
+    fn byte_counter(&mut self, parcel: &QueuedBatch) -> &mut usize {
+        if parcel.has_long_message() { &mut self.long_message_bytes } else { &mut self.bytes }
     }
 
-    /// Drops the oldest submission if no job awaits it and `may` allows it. One that is in flight may still arrive, but
-    /// counts as lost, and is never resent under another batch number.
-    fn drop_oldest(&mut self, may: impl Fn(&Submission) -> bool) -> bool {
-        let Some(parcel) = self.queue.pop_front_if(|it| it.job.is_none() && may(it)) else {
+    /// Drops the oldest queued batch if no job awaits it and the predicate `may` accepts it. A batch in flight may
+    /// still arrive, but counts as lost, and is never resent under another number.
+    fn drop_oldest(&mut self, may: impl Fn(&QueuedBatch) -> bool) -> bool {
+        let Some(parcel) = self.queue.pop_front_if(|it| it.fan_out_job.is_none() && may(it)) else {
             return false;
         };
         *self.byte_counter(&parcel) -= parcel.memory_cost();
-        (self.lost_at, self.acked_bytes) = (Some(parcel.submitted_at), None);
+        (self.newest_dropped_at, self.acked_bytes) = (Some(parcel.submitted_at), None);
         if let Some(flight) = &mut self.in_flight {
             flight.count = flight.count.saturating_sub(1);
         }

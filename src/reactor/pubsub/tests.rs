@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
-use sunstar_wire::pubsub::{Answer, Interest, Kind, Notifications, Packet, Request};
+use sunstar_wire::pubsub::{Answer, ChannelFilter, Kind, Notifications, Packet, Request};
 
 use super::broker::{Broker, Endpoint, NodeStatus, REMOTE_WINDOW_BYTES};
-use super::stream::{ACK_TIMEOUT, QUEUED_BYTES_MAX, RETENTION};
+use super::stream::{ACK_TIMEOUT, QUEUED_BYTES_MAX, UNREACHABLE_QUEUE_TTL};
 
-const STEP: Micros = Micros::from_millis(10);
+const TIME_STEP: Micros = Micros::from_millis(10);
 const SHORT_WAIT: Micros = Micros::from_millis(200);
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ struct Network {
     /// The channels of the messages that each gateway got, and `lost` for each loss.
     received: BTreeMap<PeerCore, Vec<String>>,
     /// The concatenated chunks of long messages that each gateway received.
-    pieces: BTreeMap<PeerCore, Vec<u8>>,
+    received_chunks: BTreeMap<PeerCore, Vec<u8>>,
     receiver_counts: Vec<u32>,
     /// If set, packets to node 3 are dropped, and the failure detector reports this status for it.
     partition: Option<NodeStatus>,
@@ -65,8 +65,8 @@ impl Network {
     }
 
     fn run_for(&mut self, span: Micros) {
-        for _ in 0..span.0 / STEP.0 {
-            self.now = self.now + STEP;
+        for _ in 0..span.0 / TIME_STEP.0 {
+            self.now = self.now + TIME_STEP;
             let (now, mut sent) = (self.now, Vec::new());
             for (_, to, from, packet) in self.packets.extract_if(.., |it| it.0 <= now) {
                 self.brokers.get_mut(&to).unwrap().receive(now, from, packet);
@@ -92,7 +92,7 @@ impl Network {
             Endpoint::Gateway => {
                 let Packet::Batch(id, batch) = packet else { panic!("{packet:?}") };
                 let heard = self.received.entry(from).or_default();
-                let pieces = self.pieces.entry(from).or_default();
+                let pieces = self.received_chunks.entry(from).or_default();
                 let answers = batch.requests().map(|request| {
                     match request {
                         Request::Publish(_, channel, _) | Request::Begin(_, _, channel, _) => {
@@ -152,9 +152,9 @@ fn messages_arrive_once_and_in_order_over_bad_links() {
             for &core in &cores {
                 network.publish(core, &format!("{core} {number}"));
             }
-            network.run_for(Micros(3 * STEP.0));
+            network.run_for(Micros(3 * TIME_STEP.0));
         }
-        network.run_for(RETENTION);
+        network.run_for(UNREACHABLE_QUEUE_TTL);
         for (to, from) in cores.iter().flat_map(|to| cores.iter().map(move |from| (to, from))) {
             let prefix = format!("{from} ");
             let numbers = network.received[to].iter().filter_map(|it| it.strip_prefix(&prefix));
@@ -169,13 +169,13 @@ fn messages_arrive_once_and_in_order_over_bad_links() {
 
 #[test]
 fn a_short_outage_loses_nothing_and_a_long_one_is_reported() {
-    for (outage, first) in [(ACK_TIMEOUT, "a"), (RETENTION, "lost")] {
+    for (outage, first) in [(ACK_TIMEOUT, "a"), (UNREACHABLE_QUEUE_TTL, "lost")] {
         let mut network = Network { partition: Some(NodeStatus::Down), ..Network::new() };
         network.publish(peer(2, 1), "a");
         network.run_for(SHORT_WAIT);
         assert_eq!(network.receiver_counts, [3]);
         network.run_for(outage);
-        assert_eq!(network.is_idle(), outage == RETENTION);
+        assert_eq!(network.is_idle(), outage == UNREACHABLE_QUEUE_TTL);
         network.reconnect(3);
         network.publish(peer(2, 1), "b");
         network.run_for(SHORT_WAIT);
@@ -192,7 +192,7 @@ fn a_silent_node_delays_publishers_only_once() {
     network.run_for(ACK_TIMEOUT);
     assert_eq!(network.receiver_counts, [0; 0]);
     network.run_for(SHORT_WAIT);
-    network.run_for(RETENTION);
+    network.run_for(UNREACHABLE_QUEUE_TTL);
     network.publish(peer(1, 0), "b");
     network.run_for(SHORT_WAIT);
     assert_eq!(network.receiver_counts, [3, 3]);
@@ -207,7 +207,7 @@ fn a_flood_that_nobody_waits_for_is_bounded() {
     for _ in 0..300 {
         network.submit(peer(1, 0), None, Request::Publish(Kind::Channel, b"a", &message));
     }
-    network.run_for(RETENTION);
+    network.run_for(UNREACHABLE_QUEUE_TTL);
     assert_eq!(network.received.len(), 6);
     assert!(network.received.values().all(|heard| heard[0] == "lost" && heard.len() == 256));
 }
@@ -238,33 +238,33 @@ fn a_long_message_keeps_its_place_and_goes_only_where_it_has_subscribers() {
         network.publish(peer(1, 0), "before");
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
         network.publish(peer(1, 0), "after");
-        network.run_for(RETENTION);
+        network.run_for(UNREACHABLE_QUEUE_TTL);
         // Publishers may stop waiting for a node behind a bad link.
         assert!(seed > 0 || network.receiver_counts == [6, 4, 6], "{:?}", network.receiver_counts);
         assert!(network.is_idle() && network.received.len() == 6, "seed {seed}");
         for (core, heard) in &network.received {
             assert_eq!(heard, &["before", "long", "after"], "seed {seed}");
             let expected = if core.node.0 == 2 { &[][..] } else { &message };
-            assert!(network.pieces[core] == expected, "seed {seed}: {core}");
+            assert!(network.received_chunks[core] == expected, "seed {seed}: {core}");
         }
     }
 }
 
 #[test]
 fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long_one() {
-    for (outage, is_lost) in [(ACK_TIMEOUT, false), (RETENTION, true)] {
+    for (outage, is_lost) in [(ACK_TIMEOUT, false), (UNREACHABLE_QUEUE_TTL, true)] {
         let (mut network, message) = (Network::new(), long_message());
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
         network.run_for(SHORT_WAIT);
-        let begun = network.pieces[&peer(3, 1)].len();
+        let begun = network.received_chunks[&peer(3, 1)].len();
         assert!((1..message.len() / 2).contains(&begun), "{begun}");
         network.partition = Some(NodeStatus::Down);
         network.run_for(outage);
         network.reconnect(3);
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"next", &message));
-        network.run_for(RETENTION);
+        network.run_for(UNREACHABLE_QUEUE_TTL);
         let (heard, pieces) =
-            (network.received[&peer(3, 1)].join(" "), &network.pieces[&peer(3, 1)]);
+            (network.received[&peer(3, 1)].join(" "), &network.received_chunks[&peer(3, 1)]);
         assert_eq!(heard, if is_lost { "long lost next" } else { "long next" });
         assert!(pieces.ends_with(&message) && is_lost != (*pieces == message.repeat(2)));
         assert_eq!(network.receiver_counts, [1, 4]);
@@ -283,8 +283,8 @@ fn a_long_message_that_nobody_waits_for_is_not_dropped_for_its_size() {
 fn a_message_skips_the_cores_that_do_not_listen() {
     let mut network = Network::new();
     for (core, kind) in [(1, Kind::Channel), (2, Kind::Pattern)] {
-        let mut interest = Interest::NONE;
-        interest.insert(Interest::bit_of(kind, b"a"));
+        let mut interest = ChannelFilter::NONE;
+        interest.insert(ChannelFilter::bit_of(kind, b"a"));
         let batch = Request::SetFilter(CoreId(core), &interest.0).into();
         network.brokers.get_mut(&peer(3, core)).unwrap().submit(
             Time(0),
@@ -300,7 +300,7 @@ fn a_message_skips_the_cores_that_do_not_listen() {
             Request::Publish(Kind::Channel, b"a", b""),
             Request::Publish(Kind::Channel, b"b", b""),
             Request::Publish(Kind::Shard, b"c", b""),
-            Request::MessagesLost(STEP),
+            Request::MessagesLost(TIME_STEP),
         ] {
             network.submit(from, Some(0), request);
             network.run_for(SHORT_WAIT);

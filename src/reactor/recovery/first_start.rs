@@ -24,7 +24,6 @@ pub(crate) struct FirstStart {
 }
 
 impl FirstStart {
-    /// Schedules the first log line, for a core that starts at `now`.
     pub(crate) fn new(now: Time) -> Self {
         Self { log_at: Some(now + FIRST_LOG_DELAY) }
     }

@@ -18,9 +18,9 @@ use crate::replica::Replica;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DataLosses {
     /// The kind of data that the log may have lost, recorded at an earlier start or detected at this one.
-    log: Option<Doubt>,
+    log_loss: Option<Doubt>,
     /// Whether some loss was found at this start, and so is not recorded yet.
-    is_new: bool,
+    has_new: bool,
     /// Whether the newest snapshot is lost, and the log alone cannot rebuild the state.
     snapshot_lost: bool,
 }
@@ -29,33 +29,31 @@ impl DataLosses {
     /// Returns the losses of a disk with no record of a group. Only for groups with other founders, which remember this
     /// replica's votes and acknowledgements. A sole voter has nobody to ask.
     pub(super) fn for_blank_disk() -> Self {
-        let log = Some(Doubt::Blank).filter(|_| !is_planted(PlantedBug::BlankDiskVotes));
-        Self { log, is_new: log.is_some(), snapshot_lost: false }
+        let log_loss = Some(Doubt::Blank).filter(|_| !is_planted(PlantedBug::BlankDiskVotes));
+        Self { log_loss, has_new: log_loss.is_some(), snapshot_lost: false }
     }
 
-    /// The losses that a group's recovered `log` shows. `snapshot`: its newest snapshot is damaged.
+    /// Determines the data losses from a group's recovered `log`. `snapshot` is true if its newest snapshot is damaged.
     pub(super) fn from_log(log: &RecoveredGroup, snapshot: bool) -> Self {
         // A group that left this node keeps its votes only.
-        let snapshot = snapshot && !log.retired && !is_complete(log);
+        let snapshot = snapshot && !log.retired && !is_log_self_contained(log);
         let snapshot = snapshot && !is_planted(PlantedBug::LostSnapshotIgnored);
-        let is_new = log.entries_lost || log.votes_lost || snapshot;
-        Self { log: log.loss_kind().map(loss_kind), is_new, snapshot_lost: snapshot }
+        let has_new = log.entries_lost || log.votes_lost || snapshot;
+        Self { log_loss: log.loss_kind().map(loss_kind), has_new, snapshot_lost: snapshot }
     }
 
-    /// Returns the kind of data that the replica may have lost, if any.
     pub(super) fn kind(self) -> Option<Doubt> {
-        self.log.or(self.snapshot_lost.then_some(Doubt::Entries))
+        self.log_loss.or(self.snapshot_lost.then_some(Doubt::Entries))
     }
 
-    /// The record of a new loss, for a log that goes on after `last`; `None` if nothing new was
-    /// found.
+    /// Builds the log record of a newly detected data loss, if any. The log resumes after index `last`.
     pub(super) fn record(self, last: Index) -> Option<LossRecord> {
-        let kind = self.kind().filter(|_| self.is_new).map(encode_loss_kind)?;
+        let kind = self.kind().filter(|_| self.has_new).map(encode_loss_kind)?;
         Some(LossRecord { kind, resume_after: last })
     }
 
-    /// Whether the log is of no use after the snapshot that ends at `after`: it has lost the next
-    /// entries, or the snapshot that it goes on from is lost. The leader then sends all of it.
+    /// Whether the log cannot continue the snapshot that ends at `after`, because the next entries or the log's base
+    /// snapshot are lost. The leader then resends everything.
     pub(super) fn must_discard_log(self, after: Index, log: &RecoveredGroup) -> bool {
         let gap = log.entries.first().is_some_and(|first| first.index > after.next());
         let marked = log.last_reset.is_some_and(|reset| reset.index > after);
@@ -65,7 +63,7 @@ impl DataLosses {
 
 /// Whether the log is usable without a snapshot: it starts at the first entry, or is empty and already marked as having
 /// lost data.
-fn is_complete(log: &RecoveredGroup) -> bool {
+fn is_log_self_contained(log: &RecoveredGroup) -> bool {
     let begun = log.last_reset.is_none_or(|mark| mark.index == Index::ZERO);
     let noted = log.data_loss.is_some() && log.entries.is_empty();
     begun && log.entries.first().map_or(noted, |first| first.index == Index::ZERO.next())
@@ -120,7 +118,6 @@ fn loss_record(doubt: Doubt) -> LossRecord {
     LossRecord { kind: encode_loss_kind(doubt), resume_after: Index(u64::MAX) }
 }
 
-/// Returns the name that the status shows for a kind of possible data loss.
 pub(crate) fn loss_kind_name(doubt: Doubt) -> &'static str {
     match doubt {
         Doubt::Entries => "entries",

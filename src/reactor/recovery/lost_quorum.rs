@@ -59,7 +59,7 @@ impl Survivor {
 
 /// The operator's decision to force new voters, with what follows from it for all groups of a node.
 #[derive(Clone, Debug)]
-pub struct Override {
+pub struct VoterOverride {
     voters: Vec<NodeId>,
     abandoned_groups: Vec<GroupId>,
     /// For each group: a timestamp after all entries of its lanes, and after those that name the
@@ -68,7 +68,7 @@ pub struct Override {
     timestamps: VecMap<GroupId, WallTime>,
 }
 
-impl Override {
+impl VoterOverride {
     /// Plans a forced recovery. `abandoned` lists the groups with no replica left anywhere, and `survivors` the
     /// replicas on all cores of this node.
     pub fn new(voters: &[NodeId], abandoned: &[GroupId], survivors: &[Survivor]) -> Self {
@@ -101,7 +101,7 @@ impl Offline {
 
     /// Returns a summary of each replica of the core.
     pub fn survivors(&self) -> Vec<Survivor> {
-        self.replicas.iter().map(survivor).collect()
+        self.replicas.iter().map(summarize_replica).collect()
     }
 
     /// Makes the voters of `forcing` the whole group: see `Raft::force_configuration`. That is durable once the effects
@@ -112,7 +112,11 @@ impl Offline {
     ///
     /// # Panics
     /// If the group is not among the survivors.
-    pub fn force(&mut self, group: GroupId, forcing: &Override) -> Result<Survivor, ForceError> {
+    pub fn force_voters(
+        &mut self,
+        group: GroupId,
+        forcing: &VoterOverride,
+    ) -> Result<Survivor, ForceError> {
         let replica = self.replicas.iter_mut().find(|replica| replica.group == group);
         let replica = replica.expect("one of the survivors");
         replica.raft.force_configuration(&forcing.voters, &mut replica.output)?;
@@ -123,7 +127,7 @@ impl Offline {
         let stamp = forcing.timestamps[&group.base()];
         replica.raft.force_command(stamp, Bytes::copy_of(&payload), &mut replica.output);
         self.core.persistence.stage(group, &mut replica.output, StagingRole::Other);
-        Ok(survivor(replica))
+        Ok(summarize_replica(replica))
     }
 
     /// Adds the staged log writes, and the segments that they need, to `effects`.
@@ -148,7 +152,7 @@ impl Offline {
     }
 }
 
-fn survivor(replica: &Replica) -> Survivor {
+fn summarize_replica(replica: &Replica) -> Survivor {
     let (raft, last_index) = (&replica.raft, replica.raft.last_index());
     let (version, slots) = predict_version_and_slots(replica);
     Survivor {
@@ -176,8 +180,8 @@ fn predict_version_and_slots(replica: &Replica) -> (ClusterVersion, SlotSet) {
             let order = (frame.kind == FrameKind::Order).then(|| parse_order(&frame).ok()?);
             match order.flatten() {
                 Some(Order::Raise { version: raised, .. }) => version = version.max(raised),
-                Some(Order::BeginEpoch { gained, .. }) => {
-                    slots_of(&gained).for_each(|slot| slots.insert(slot));
+                Some(Order::BeginEpoch { gained_slots, .. }) => {
+                    slots_of(&gained_slots).for_each(|slot| slots.insert(slot));
                 }
                 Some(Order::Adopt { owned, lost, .. }) => {
                     slots = slots_of(&owned).chain(slots_of(&lost)).collect();

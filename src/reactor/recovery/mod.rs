@@ -113,7 +113,8 @@ pub(crate) fn recover(
         }
         let reset = snapshot.as_ref().and_then(|loaded| missed_reset(&loaded.meta, &log));
         let data_loss = losses.kind();
-        let mut replica = replica(now, &config, info, snapshot, reset.is_some(), log, data_loss)?;
+        let mut replica =
+            restore_replica(now, &config, info, snapshot, reset.is_some(), log, data_loss)?;
         replica.catching_up = CatchingUp::at_start(&replica.raft);
         found.extend(losses.record(replica.raft.last_index()).map(|record| (info.id, record)));
         replicas.push(replica);
@@ -241,7 +242,8 @@ pub(crate) fn founding_replica(
     let is_new = info.incarnation_of(config.node) == Some(config.incarnation);
     let blank = is_founded_with_others(config, info) && !is_new;
     let losses = if blank { DataLosses::for_blank_disk() } else { DataLosses::default() };
-    let replica = replica(now, config, info, None, false, RecoveredGroup::default(), losses.kind());
+    let replica =
+        restore_replica(now, config, info, None, false, RecoveredGroup::default(), losses.kind());
     let mut replica = replica.expect("nothing is missing from an empty log");
     if is_new {
         // Log a hard state, so that the disk does not look blank after a restart.
@@ -259,11 +261,11 @@ fn retired_replica(
     log: &RecoveredGroup,
 ) -> Replica {
     let (hard_state, doubt) = (hard_state_of(log), DataLosses::from_log(log, false).kind());
-    vacant(now, config, group, hard_state, doubt, 0)
+    placeholder_replica(now, config, group, hard_state, doubt, 0)
 }
 
 /// Builds the placeholder for an absent replica. `salt` must differ for each instance of the replica in this process.
-pub(crate) fn vacant(
+pub(crate) fn placeholder_replica(
     now: Time,
     config: &ReactorConfig,
     group: GroupId,
@@ -286,7 +288,6 @@ fn hard_state_of(log: &RecoveredGroup) -> HardState {
     record.unwrap_or_default()
 }
 
-/// The newest snapshot of each group.
 fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, SnapshotContents> {
     let mut newest: VecMap<GroupId, SnapshotContents> = VecMap::new();
     for LoadedSnapshot(loaded) in snapshots {
@@ -298,9 +299,9 @@ fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, SnapshotC
     newest
 }
 
-/// Builds a replica from its snapshot and its log. `begins_anew`: the log's entries are dropped,
-/// and it goes on after the snapshot.
-fn replica(
+/// Builds a replica from its snapshot and its log. If `begins_anew`, the log's entries are discarded, and the log
+/// restarts after the snapshot.
+fn restore_replica(
     now: Time,
     config: &ReactorConfig,
     info: &GroupInfo,
@@ -334,9 +335,9 @@ fn replica(
     Ok(replica)
 }
 
-/// The position at which the log must begin anew, if it does not reach or does not fit the
-/// snapshot. That snapshot came from a leader, and a crash came before the log recorded it. Nothing
-/// of such a log was ever acknowledged beyond the snapshot.
+/// Returns the position to reset the log to, if it ends before the snapshot or conflicts with it. That happens when the
+/// node crashed after storing a leader's snapshot but before logging the reset. No entry of that log beyond the
+/// snapshot was ever acknowledged.
 fn missed_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotMark> {
     let at = |record: &&wal::EntryRecord| record.index == meta.index;
     let marked = log.last_reset.is_some_and(|mark| mark.index >= meta.index);

@@ -23,7 +23,6 @@ pub fn payload_budget(bytes: u64) -> PayloadBudget {
     PayloadBudget::new(bytes, summarize_payload)
 }
 
-/// A group's entries as recovery has found them.
 #[derive(Default)]
 pub(super) struct RecoveredEntries {
     pub entries: Vec<Entry>,

@@ -53,7 +53,7 @@ impl Replica {
             }
             EntryKind::Noop | EntryKind::Configuration => {
                 let own = is_planted(PlantedBug::OwnTime);
-                let timestamp = if own { core.config.wall(now) } else { entry.timestamp };
+                let timestamp = if own { core.config.clock(now) } else { entry.timestamp };
                 apply_empty(&mut self.machine, entry.index, entry.term, timestamp);
             }
         }
@@ -77,7 +77,7 @@ impl Replica {
     }
 
     /// Installs a newer state from a snapshot. It may or may not include the commands proposed here, so their clients
-    /// get `UnknownRound`, which a retry within the session resolves.
+    /// get `Unknown`, which a retry within the session resolves.
     pub(crate) fn install_snapshot(
         &mut self,
         machine: Machine,
@@ -108,17 +108,17 @@ impl Replica {
     /// Records the state's hash if the leader wants it after the entry `index`, which was just applied.
     #[inline]
     pub(crate) fn maybe_record_hash(&mut self, index: Index) {
-        if self.agreement.hashes.is_wanted(index) {
-            self.agreement.hashes.record(index, self.machine.state_hash());
-            self.agreement.unreported_index = Some(index);
+        if self.divergence.hashes.is_wanted(index) {
+            self.divergence.hashes.record(index, self.machine.state_hash());
+            self.divergence.unreported_index = Some(index);
         }
     }
 
     /// Ends a quarantine and forgets old hashes, because the state is now the leader's.
     pub(crate) fn end_quarantine(&mut self) {
-        self.agreement.hashes.reset();
-        self.agreement.unreported_index = None;
-        if self.agreement.quarantine.take().is_some() {
+        self.divergence.hashes.reset();
+        self.divergence.unreported_index = None;
+        if self.divergence.quarantine.take().is_some() {
             self.raft.bar(false);
             tracing::warn!(
                 group = %self.group,
@@ -130,7 +130,7 @@ impl Replica {
 
     /// Ends the replica's wait for memory, because memory is free or the state was replaced.
     pub(crate) fn end_stall(&mut self, core: &mut Core) {
-        let Some(stall) = self.memory.gate.stall.take() else { return };
+        let Some(stall) = self.memory.apply_gate.stall.take() else { return };
         core.memory.stalled_groups.remove(&self.group);
         if stall.is_reported {
             tracing::info!(group = %self.group, "the replica has memory again: it goes on applying");

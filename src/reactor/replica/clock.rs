@@ -29,7 +29,7 @@ impl Replica {
             };
             self.time.log_clock.lead(now, term, walls);
             if is_planted(PlantedBug::StampsWallClock) {
-                self.time.log_clock.observe(now, core.config.wall(now));
+                self.time.log_clock.observe(now, core.config.clock(now));
             }
             // The log's last timestamp may be later than the time that the new leader has just chosen.
             self.update_log_clock(now);
@@ -61,8 +61,8 @@ impl Replica {
         if carries_clock(&message.body) {
             let time = self.log_time(core, now);
             let log_time = self.time.log_clock.has_counted.then_some(time);
-            let wall = core.config.wall(now);
-            let clock = PeerClock { group: self.group, log_time, wall, clock: now };
+            let wall_time = core.config.clock(now);
+            let clock = PeerClock { group: self.group, log_time, wall_time, clock: now };
             core.peers.send_clock(message.to, clock);
         }
     }

@@ -20,7 +20,7 @@ impl Replica {
     /// always reports it, because it may not know yet that its group has lanes.
     pub(crate) fn report_state_index(&mut self, core: &Core, now: Time) {
         let group = self.group;
-        let is_merged = self.lanes.merging.is_some() || core.map.has_lanes(group);
+        let is_merged = self.lanes.merger.is_some() || core.map.has_lanes(group);
         let learns = || !self.raft.configuration().is_voter(core.config.node);
         let index = if self.lanes.is_stateless() || !(is_merged || learns()) {
             None

@@ -22,7 +22,7 @@ use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::state::clients::answers::entries::EntryContext;
 use crate::state::clients::answers::rounds::PausedRead;
-use crate::state::clients::reads::Round;
+use crate::state::clients::reads::Batch;
 use crate::state::clients::suspension::SuspendedWork;
 use crate::state::movement::orders::ApplyTarget;
 
@@ -41,7 +41,7 @@ impl Replica {
         self.machine.set_limits(core.outbox.answers.limits);
         self.machine.begin_time_slice();
         if self.machine.is_suspended() {
-            self.resume(core, now);
+            self.resume_suspended(core, now);
         } else if self.requests.suspension.serves_reads_first && !self.is_multi_lane() {
             self.answer_reads_first(core, |replica, core| replica.answer_reads(core, now));
         }
@@ -74,7 +74,7 @@ impl Replica {
         let continuation = outbox.answers.apply(hosted, applying, &mut outbox.replies);
         self.count_work(core, before);
         let Some(continuation) = continuation else { return true };
-        self.suspend(SuspendedWork::Entry { entry: entry.clone(), waiters, continuation });
+        self.suspend_work(SuspendedWork::Entry { entry: entry.clone(), waiters, continuation });
         false
     }
 
@@ -84,16 +84,16 @@ impl Replica {
         core.retention.recent_instructions += work;
     }
 
-    pub(super) fn suspend_read(&mut self, round: Round, time: WallTime, continuation: PausedRead) {
-        self.suspend(SuspendedWork::Read { round, time, continuation });
+    pub(super) fn suspend_read(&mut self, round: Batch, time: WallTime, continuation: PausedRead) {
+        self.suspend_work(SuspendedWork::Read { round, time, continuation });
     }
 
-    fn suspend(&mut self, work: SuspendedWork) {
+    fn suspend_work(&mut self, work: SuspendedWork) {
         self.requests.suspension.work = Some(Box::new(work));
     }
 
-    fn resume(&mut self, core: &mut Core, now: Time) {
-        if self.requests.suspension.notices.note_busy(now, core.long_calls.current_turn) {
+    fn resume_suspended(&mut self, core: &mut Core, now: Time) {
+        if self.requests.suspension.notices.record_busy(now, core.long_calls.current_turn) {
             core.long_calls.notices_due.push(self.group.base());
         }
         let heavy = HEAVY_AFTER_TIME_SLICES.saturating_mul(core.outbox.answers.limits.slice_work);
@@ -115,9 +115,11 @@ impl Replica {
                 let rest = outbox.answers.resume_entry(hosted, applying, rest, &mut outbox.replies);
                 self.count_work(core, before);
                 match rest {
-                    Some(rest) => {
-                        self.suspend(SuspendedWork::Entry { entry, waiters, continuation: rest })
-                    }
+                    Some(rest) => self.suspend_work(SuspendedWork::Entry {
+                        entry,
+                        waiters,
+                        continuation: rest,
+                    }),
                     None => self.end_suspended_entry(core, now, &entry),
                 }
             }

@@ -34,7 +34,6 @@ use crate::state::snapshots::IncomingSnapshot;
 use crate::state::storage::DurableProgress;
 use crate::state::time::GroupTime;
 
-/// One group's replica.
 pub(crate) struct Replica {
     pub group: GroupId,
     pub raft: Raft,
@@ -42,21 +41,21 @@ pub(crate) struct Replica {
     pub output: raft::Output,
     /// The state machine, advanced only by committed entries, in order. It stays empty in a secondary lane.
     pub machine: Machine,
-    /// The replica's memory usage as last added to `Core::memory_usage`.
-    pub counted: MemoryUsage,
+    /// The replica's memory usage as last added to `Core::usage`.
+    pub last_usage: MemoryUsage,
     /// The group's epoch and moving slots, decoded from the metadata stored in the state machine.
     pub slots: GroupState,
     /// The control commands not yet in the log, oldest first. They are dropped if they cannot be proposed.
     pub control_queue: Queue,
     /// The index of the last control entry that this leader proposed, or 0.
     pub last_control_index: Index,
-    /// Whether this replica is listed in `TestGroup::touched`.
-    pub touched: bool,
+    /// Whether this replica is listed in `Host::touched_replicas`.
+    pub needs_processing: bool,
     /// Whether the previous event-loop turn deferred applying committed entries, so that this one must apply them.
     pub apply_deferred: bool,
-    /// Raft's deadline as registered in `TestGroup::timers`.
+    /// Raft's deadline as registered in `Host::timers`.
     pub timer: Time,
-    /// The timeout of the replica's pending reads, as registered in `TestGroup::reads_timers`.
+    /// The timeout of the replica's pending reads, as registered in `Host::reads_timers`.
     pub reads_timer: Option<Time>,
 
     // The remaining fields hold each subsystem's state for this group.
@@ -68,7 +67,7 @@ pub(crate) struct Replica {
     pub leadership: Leadership,
     pub membership: Membership,
     pub time: GroupTime,
-    pub agreement: DivergenceState,
+    pub divergence: DivergenceState,
     pub lanes: Lanes,
     pub moves: MigrationState,
     pub publisher: Publisher,
@@ -88,7 +87,7 @@ impl Replica {
             output: raft::Output::default(),
             machine,
             lanes: Lanes::new(group),
-            counted: MemoryUsage::default(),
+            last_usage: MemoryUsage::default(),
             slots,
             moves: MigrationState::default(),
             publisher: Publisher::default(),
@@ -97,7 +96,7 @@ impl Replica {
             upgrade_index: UpgradeIndex::default(),
             requests: Requests::default(),
             memory: ReplicaMemory::default(),
-            touched: false,
+            needs_processing: false,
             apply_deferred: false,
             timer,
             reads_timer: None,
@@ -106,7 +105,7 @@ impl Replica {
             leadership: Leadership::default(),
             durable,
             catching_up: CatchingUp::default(),
-            agreement: DivergenceState::default(),
+            divergence: DivergenceState::default(),
             membership: Membership::default(),
             shard_master,
         }
@@ -123,7 +122,7 @@ impl Replica {
 
     pub(crate) fn step(&mut self, now: Time, input: raft::Input) {
         self.raft.step(now, input, &mut self.output);
-        self.leadership.observe(now, self.is_leader(), &self.raft);
+        self.leadership.update_from_raft(now, self.is_leader(), &self.raft);
         self.catching_up.clamp_to_log(&self.raft);
     }
 
@@ -133,7 +132,6 @@ impl Replica {
         self.raft.tell_certain(&mut self.output);
     }
 
-    /// Whether client commands or control commands wait to be proposed.
     pub(crate) fn has_queued_proposals(&self) -> bool {
         self.requests.has_commands() || !self.control_queue.is_empty()
     }
@@ -142,7 +140,7 @@ impl Replica {
     pub(crate) fn check_invariants(&self) {
         self.raft.check_invariants();
         self.machine.check_invariants();
-        let (applied, commit) = (self.log_applied().0, self.raft.commit_index());
+        let (applied, commit) = (self.last_applied_in_log().0, self.raft.commit_index());
         assert!(applied <= commit, "{}: applied {applied} > commit {commit}", self.group);
         let snapshot = self.durable.snapshot_index();
         assert!(snapshot <= applied, "{}: snapshot {snapshot} > applied {applied}", self.group);
@@ -154,15 +152,14 @@ impl Replica {
             || self.machine.is_suspended()
     }
 
-    /// The bytes that the replica holds in memory now.
     fn memory_usage(&self, core: &Core) -> MemoryUsage {
         let (state, pressure) = (self.machine.bytes(), &core.memory.pressure);
         let data =
             if pressure.limits_data() { self.machine.data_size() } else { DataSize::default() };
-        let evictable = data.evictable(pressure.evictable());
+        let evictable = data.evictable(pressure.evictable_keys());
         let pending_removal = match data.bytes - evictable {
             0 => 0,
-            kept if self.machine.is_suspended() => self.counted.pending_removal.min(kept),
+            kept if self.machine.is_suspended() => self.last_usage.pending_removal.min(kept),
             kept => self.machine.pending_removal_bytes().min(kept),
         };
         MemoryUsage {
@@ -171,9 +168,9 @@ impl Replica {
             evictable,
             pending_removal,
             reserved: self.memory.reserved().saturating_sub(state),
-            entries: self.raft.entries_bytes() as u64,
-            commands: (self.requests.command_bytes() + self.control_queue.bytes()) as u64,
-            reads: self.requests.read_bytes() as u64,
+            entry_bytes: self.raft.entries_bytes() as u64,
+            command_bytes: (self.requests.command_bytes() + self.control_queue.bytes()) as u64,
+            read_bytes: self.requests.read_bytes() as u64,
             incoming: self.download.bytes(),
         }
     }
@@ -190,10 +187,9 @@ impl Replica {
         }
     }
 
-    /// Updates the core's totals with the bytes that the replica holds now.
     pub(crate) fn update_usage(&mut self, core: &mut Core) {
         let held = self.memory_usage(core);
-        let before = std::mem::replace(&mut self.counted, held);
+        let before = std::mem::replace(&mut self.last_usage, held);
         core.usage.replace(before, held);
     }
 }

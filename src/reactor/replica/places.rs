@@ -6,22 +6,22 @@ use sunstar_placement::ShardMap;
 use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 
 use super::Replica;
-use crate::state::merging::{Merger, lane_added, snapshot_meta_of};
+use crate::state::merging::{Merger, parse_added_lane, snapshot_meta_of};
 
 impl Replica {
     /// Whether the replica's log is one of several that are merged into a state.
     pub(crate) fn is_multi_lane(&self) -> bool {
-        self.lanes.merging.is_some() || self.lanes.is_stateless()
+        self.lanes.merger.is_some() || self.lanes.is_stateless()
     }
 
     /// Returns the last entry of the replica's own log that the state includes; for a secondary lane, the last one that
     /// Raft has delivered.
-    pub(crate) fn log_applied(&self) -> (Index, Term) {
+    pub(crate) fn last_applied_in_log(&self) -> (Index, Term) {
         if self.lanes.is_stateless() {
             let index = self.raft.applied_index();
             return (index, self.raft.term_at(index).unwrap_or_default());
         }
-        let own = self.lanes.merging.as_ref().and_then(|merging| merging.merge.point(self.group));
+        let own = self.lanes.merger.as_ref().and_then(|merging| merging.merge.point(self.group));
         let (index, term, _) = self.machine.applied();
         own.map_or((index, term), |point| (point.index, point.term))
     }
@@ -29,12 +29,12 @@ impl Replica {
     /// Whether the replica has applied an entry of its current term, and so all that earlier terms
     /// have committed.
     pub(crate) fn has_applied_own_term(&self) -> bool {
-        self.log_applied().1 == self.raft.term()
+        self.last_applied_in_log().1 == self.raft.term()
     }
 
     /// The last entry of `lane` that this group's state includes.
     pub(crate) fn applied_in_lane(&self, lane: GroupId) -> Index {
-        match &self.lanes.merging {
+        match &self.lanes.merger {
             Some(merging) => merging.merge.point(lane).map_or(Index::ZERO, |point| point.index),
             None if lane == self.group => self.applied_index(),
             None => Index::ZERO,
@@ -43,7 +43,7 @@ impl Replica {
 
     /// The index that the state will reach once all entries known here are applied.
     pub(crate) fn last_known_index(&self) -> Index {
-        self.lanes.merging.as_ref().map_or_else(
+        self.lanes.merger.as_ref().map_or_else(
             || self.raft.last_index(),
             |merging| merging.merge.index().plus(merging.merge.waiting() as u64),
         )
@@ -52,7 +52,7 @@ impl Replica {
     /// How many entries are known here that are not applied, those of other lanes included.
     pub(crate) fn unapplied_count(&self) -> u64 {
         let waiting =
-            self.lanes.merging.as_ref().map_or(0, |merging| merging.merge.waiting() as u64);
+            self.lanes.merger.as_ref().map_or(0, |merging| merging.merge.waiting() as u64);
         self.raft.last_index().0 - self.raft.applied_index().0 + waiting
     }
 
@@ -60,7 +60,7 @@ impl Replica {
     /// them.
     pub(crate) fn snapshot_position(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
         let (mut index, mut term, mut timestamp) = self.machine.applied();
-        let cut = self.lanes.merging.as_ref().map(|merging| merging.merge.cut());
+        let cut = self.lanes.merger.as_ref().map(|merging| merging.merge.cut());
         if let Some(point) = cut.as_ref().and_then(|cut| cut.lanes.get(&self.group)) {
             if let Some(own) = snapshot_meta_of(point, map.group(self.group)) {
                 return (own, cut);
@@ -73,12 +73,12 @@ impl Replica {
 
     /// Whether a received state at the lane positions `cut` is older than the snapshot that the local logs continue from.
     pub(crate) fn is_snapshot_stale(&self, cut: Option<&Cut>) -> bool {
-        self.lanes.merging.as_ref().is_some_and(|merging| merging.is_snapshot_stale(cut))
+        self.lanes.merger.as_ref().is_some_and(|merging| merging.is_snapshot_stale(cut))
     }
 
     /// Records that a snapshot of the state is durable. `cut`: its position in each lane.
     pub(crate) fn record_durable_snapshot(&mut self, cut: Option<Cut>) {
-        if let Some((merging, cut)) = self.lanes.merging.as_mut().zip(cut) {
+        if let Some((merging, cut)) = self.lanes.merger.as_mut().zip(cut) {
             (merging.snapshot_index, merging.snapshot_positions) = (cut.index, Some(cut));
             merging.has_new_snapshot = true;
         }
@@ -86,15 +86,15 @@ impl Replica {
 
     /// Restarts the merge at a new state's lane positions, `cut`, or stops merging if that state has one lane.
     pub(crate) fn reset_merge(&mut self, cut: Option<Cut>) {
-        match (&mut self.lanes.merging, cut) {
-            (Some(merging), Some(cut)) => merging.replace(cut),
+        match (&mut self.lanes.merger, cut) {
+            (Some(merging), Some(cut)) => merging.restart_from_snapshot(cut),
             (merging, cut) => *merging = cut.map(|cut| Box::new(Merger::restored(cut))),
         }
     }
 
     /// Begins to merge if `entry` adds a second lane to the group. Returns whether it did.
     pub(crate) fn maybe_start_merge(&mut self, entry: &raft::Entry) -> bool {
-        if entry.kind != EntryKind::Command || lane_added(&entry.payload).is_none() {
+        if entry.kind != EntryKind::Command || parse_added_lane(&entry.payload).is_none() {
             return false;
         }
         let (index, term, timestamp) = self.machine.applied();
@@ -105,7 +105,7 @@ impl Replica {
         let point = Point { index, term, timestamp, configuration };
         let lanes = [(self.group, point)].into();
         let cut = Cut { index, newest: self.group, lanes };
-        self.lanes.merging = Some(Box::new(Merger::new(cut, self.durable.snapshot_index())));
+        self.lanes.merger = Some(Box::new(Merger::new(cut, self.durable.snapshot_index())));
         tracing::info!(group = %self.group, %index, "several lanes are merged from here on");
         true
     }
@@ -115,7 +115,7 @@ impl Replica {
         if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.has_begun() {
             return None;
         }
-        let merge = self.lanes.merging.as_ref().map(|merging| &merging.merge);
+        let merge = self.lanes.merger.as_ref().map(|merging| &merging.merge);
         let is_new = |lane: &GroupId| match merge {
             Some(merge) => merge.next_index(*lane).is_some() && !merge.takes_part(*lane),
             None => *lane != self.group,
@@ -147,7 +147,7 @@ impl Replica {
         if upto > self.durable.index.max(self.durable.snapshot_index) {
             return false;
         }
-        let taken = self.lanes.consumed(self.group, upto);
+        let taken = self.lanes.last_merged(self.group, upto);
         // Keep unmerged entries until a later eviction, rather than making other groups wait for this one.
         upto = upto.min(taken.max(self.durable.snapshot_index));
         let keep_from = upto.next();

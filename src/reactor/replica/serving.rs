@@ -8,14 +8,14 @@ use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::clients::answers::Context;
+use crate::state::clients::answers::Header;
 use crate::state::clients::answers::rounds::{PausedRead, RoundProgress};
-use crate::state::clients::reads::Round;
+use crate::state::clients::reads::Batch;
 
 impl Replica {
     /// Returns the group, epoch and leader that every reply of this replica carries.
-    pub(crate) fn reply_context(&self, core: &Core) -> Context {
-        Context {
+    pub(crate) fn reply_context(&self, core: &Core) -> Header {
+        Header {
             group: self.group.base(),
             epoch: core.map.epoch,
             leader: self.raft.leader().or_else(|| core.known_leader(self.group)),
@@ -41,7 +41,7 @@ impl Replica {
     pub(crate) fn start_read_round(&mut self, core: &mut Core, now: Time) {
         // Process confirmations first, because a finished read round lets the next one start.
         self.confirm_reads(core);
-        let Some(context) = self.requests.reads.wants_round() else { return };
+        let Some(context) = self.requests.reads.due_round_id() else { return };
         let is_current = self.is_leader() && !self.is_multi_lane() && self.has_applied_own_term();
         if is_current && self.requests.reads.allow_stale_state()
             || is_planted(PlantedBug::ReadsUnasked)
@@ -115,13 +115,13 @@ impl Replica {
         &mut self,
         core: &mut Core,
         time: WallTime,
-        mut round: Round,
+        mut round: Batch,
         rest: Option<PausedRead>,
     ) -> bool {
         if rest.is_none() {
             // A full node goes on serving reads, so they may use a quarter of its memory beyond what is free.
             let memory = core.config.memory_max;
-            let room = memory.saturating_sub(core.node_bytes()).saturating_add(memory / 4);
+            let room = memory.saturating_sub(core.node_usage()).saturating_add(memory / 4);
             let room = room.saturating_sub(core.read_copies.bytes_excluding(self.group));
             // Split the read memory among the replicas, because one command may make every group buffer a reply.
             self.machine.set_read_memory_limit(room, room / core.memory.node_replicas());
@@ -167,7 +167,7 @@ impl Replica {
         while let Some(proposal) = self.requests.queue.pop() {
             self.refuse_all(core, &proposal.waiters, Outcome::NotLeader);
         }
-        let rounds: Vec<Round> = self.requests.reads.take_all().collect();
+        let rounds: Vec<Batch> = self.requests.reads.take_all().collect();
         for round in rounds {
             self.refuse_all(core, &round.waiters, Outcome::NotLeader);
         }

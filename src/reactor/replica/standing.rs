@@ -10,7 +10,7 @@ use crate::state::membership::Presence;
 impl Replica {
     /// Whether the replica is on this core, so that messages and clients reach it.
     pub(crate) fn is_hosted(&self) -> bool {
-        matches!(self.membership.presence, Presence::Here | Presence::Leaving { .. })
+        matches!(self.membership.presence, Presence::Hosted | Presence::Leaving { .. })
     }
 
     /// Copies the group's preferred leader, members and members' epoch from a new map. With several lanes, also makes
@@ -26,7 +26,7 @@ impl Replica {
     }
 
     pub(crate) fn is_quarantined(&self) -> bool {
-        self.agreement.quarantine.is_some()
+        self.divergence.quarantine.is_some()
     }
 
     /// Whether the replica leads and is not quarantined, so that decisions may be based on its state.
@@ -47,7 +47,7 @@ impl Replica {
     }
 
     /// Whether the replica receives every entry of its group: it is a healthy voter, is not leaving, and knows its leader.
-    pub(crate) fn receives_all(&self, node: NodeId) -> bool {
+    pub(crate) fn receives_all_entries(&self, node: NodeId) -> bool {
         self.membership.is_staying()
             && self.raft.leader().is_some()
             && self.raft.configuration().voters.contains(&node)
@@ -68,11 +68,11 @@ impl Replica {
 
     /// Whether committed entries wait for memory.
     pub(crate) const fn waits_to_apply(&self) -> bool {
-        self.memory.gate.stall.is_some() || self.memory.gate.is_paused
+        self.memory.apply_gate.stall.is_some() || self.memory.apply_gate.is_paused
     }
 
     /// Whether committed entries have waited for memory for at least an election timeout.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.memory.gate.stall.is_some_and(|stall| stall.has_timed_out)
+        self.memory.apply_gate.stall.is_some_and(|stall| stall.has_timed_out)
     }
 }

@@ -15,22 +15,21 @@ use crate::state::master::MasterState;
 use crate::state::movement::orders::ApplyTarget;
 use crate::state::movement::state::GroupState;
 use crate::state::snapshots::stream::SnapshotStream;
-use crate::state::snapshots::{Install, Purpose, WriteJob};
+use crate::state::snapshots::{Install, WriteJob, WritePurpose};
 
 pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
-    if let Some(making) = host.core.snapshots.piece_written(number) {
-        let Some(i) = host.position(making.group) else { return };
+    if let Some(making) = host.core.snapshots.chunk_written(number) {
+        let Some(i) = host.index_of(making.group) else { return };
         host.touch(i);
         host.core.finish_snapshot_write(making, &mut host.replicas[i], now);
     }
 }
 
-/// Gives up the snapshot being written, for which the disk had no room. If it was a received one,
-/// its sender has to send it again.
+/// Aborts the snapshot being written, because the disk is full. A received snapshot must then be sent again by the leader.
 pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
-    let Some(making) = host.core.snapshots.piece_failed(now, number) else { return };
+    let Some(making) = host.core.snapshots.chunk_failed(now, number) else { return };
     host.core.persistence.free_for_snapshot(making.stream.frozen_bytes());
-    if let Some(i) = host.position(making.group) {
+    if let Some(i) = host.index_of(making.group) {
         host.touch(i);
         host.core.abort_snapshot_write(making, &mut host.replicas[i]);
     }
@@ -47,7 +46,7 @@ impl Core {
     ) {
         let (identity, place) = (self.config.identity(), (meta, install.lane_positions.clone()));
         let stream = SnapshotStream::from_machine(identity, group, &install.machine, place);
-        self.start_job(group, Purpose::Install(Box::new(install)), stream, effects);
+        self.start_snapshot_write(group, WritePurpose::Install(Box::new(install)), stream, effects);
     }
 
     /// Begins a snapshot of a replica, so that log segments can be freed.
@@ -59,7 +58,7 @@ impl Core {
             replica.snapshot_position(&self.map)
         };
         let stream = self.snapshot_of(replica, place);
-        self.start_job(replica.group, Purpose::Compaction, stream, effects);
+        self.start_snapshot_write(replica.group, WritePurpose::Compaction, stream, effects);
     }
 
     /// Returns a stream of a replica's current state, labelled with the log position `place`.
@@ -71,25 +70,31 @@ impl Core {
         SnapshotStream::from_machine(self.config.identity(), replica.group, &replica.machine, place)
     }
 
-    fn start_job(
+    fn start_snapshot_write(
         &mut self,
         group: GroupId,
-        purpose: Purpose,
+        purpose: WritePurpose,
         stream: SnapshotStream,
         effects: &mut Effects,
     ) {
-        assert!(self.snapshots.writing.is_none(), "one snapshot at a time on a core");
+        assert!(self.snapshots.write_job.is_none(), "one snapshot at a time on a core");
         let number = self.next_id();
-        self.snapshots.writing =
-            Some(WriteJob { number, group, purpose, stream, offset: 0, ended: false, pace: None });
-        self.snapshots.piece_due = true;
-        self.snapshots.write_due_piece(effects);
+        self.snapshots.write_job = Some(WriteJob {
+            number,
+            group,
+            purpose,
+            stream,
+            offset: 0,
+            at_end: false,
+            throttle: None,
+        });
+        self.snapshots.is_chunk_due = true;
+        self.snapshots.write_due_chunk(effects);
     }
 
-    /// Drops a snapshot that found no room on the disk, and fails its transfer if it was a received
-    /// one.
+    /// Drops a snapshot whose write failed on a full disk. If it came from a leader, also fails its transfer.
     fn abort_snapshot_write(&mut self, making: WriteJob, replica: &mut Replica) {
-        if let Purpose::Install(install) = making.purpose {
+        if let WritePurpose::Install(install) = making.purpose {
             self.discard_received(*install, replica);
         }
     }
@@ -107,12 +112,12 @@ impl Core {
         let SnapshotStream { meta, lane_positions, .. } = making.stream;
         self.persistence.snapshot_made();
         match making.purpose {
-            Purpose::Compaction => {
+            WritePurpose::Compaction => {
                 self.persistence.log_mut().trim(making.group, meta.index);
                 replica.record_durable_snapshot(lane_positions);
                 replica.report_compacted(now, meta);
             }
-            Purpose::Install(install) => self.install(*install, meta, replica, now),
+            WritePurpose::Install(install) => self.install(*install, meta, replica, now),
         }
     }
 
@@ -143,7 +148,7 @@ impl Replica {
             return;
         }
         let applied = self.raft.applied_index();
-        let healing = self.agreement.quarantine.as_mut().and_then(|quarantine| {
+        let healing = self.divergence.quarantine.as_mut().and_then(|quarantine| {
             quarantine.repair_snapshot.take_if(|(meta, _)| meta.index <= applied)
         });
         let Some((meta, install)) = healing else { return };

@@ -33,7 +33,7 @@ const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
 
 /// While a node's states and incoming snapshots together are smaller than this, no state is
 /// discarded to make room for a snapshot.
-const DISCARD_MIN: u64 = 4 << 20;
+const DISCARD_BYTES_MIN: u64 = 4 << 20;
 
 /// The approximate snapshot bytes restored per event-loop turn: one or two milliseconds of work with small keys.
 const BYTES_PER_TURN: usize = PIECE_BYTES;
@@ -68,7 +68,7 @@ impl Replica {
         let stream = core.snapshot_of(self, place);
         let (transfer, term) = (core.next_id(), self.raft.term());
         let timeout = core.config.election_timeout;
-        core.snapshots.outgoing.begin(now, (self.group, to), transfer, term, stream, timeout);
+        core.snapshots.outgoing.start(now, (self.group, to), transfer, term, stream, timeout);
     }
 
     /// Handles a follower's acknowledgement of snapshot chunks, or its report that the transfer failed.
@@ -92,13 +92,12 @@ impl Replica {
         let term = self.raft.term();
         core.snapshots.outgoing.end_other_terms(self.group, self.may_decide().then_some(term));
         if let Some(receiving) =
-            self.download.receiving.take_if(|receiving| receiving.sender.term != term)
+            self.download.receiver.take_if(|receiving| receiving.sender.term != term)
         {
             receiving.discard(&mut core.garbage);
         }
     }
 
-    /// Handles a snapshot chunk from the leader.
     pub(crate) fn handle_snapshot_chunk(
         &mut self,
         core: &mut Core,
@@ -118,7 +117,7 @@ impl Replica {
             return self.send_snapshot_ack(core, sender, 0, true);
         }
         let begins =
-            self.download.receiving.as_ref().is_none_or(|receiving| receiving.sender != sender);
+            self.download.receiver.as_ref().is_none_or(|receiving| receiving.sender != sender);
         if begins && chunk.offset > 0 {
             // The earlier chunks were lost, here or in transit.
             return self.send_snapshot_ack(core, sender, 0, false);
@@ -129,14 +128,14 @@ impl Replica {
         let covers = (chunk.index, chunk.term);
         let receiving = self
             .download
-            .receiving
+            .receiver
             .get_or_insert_with(|| Box::new(SnapshotReceiver::new(sender, covers)));
         let others =
-            core.usage.incoming - self.counted.incoming + core.other_cores_received_bytes();
+            core.usage.incoming - self.last_usage.incoming + core.other_cores_received_bytes();
         let bytes_max = core.config.memory_max.saturating_add(RECEIVE_SLACK_BYTES);
         match receiving.accept_chunk(chunk, bytes_max.saturating_sub(others)) {
-            ChunkResult::Queued if core.snapshots.restoring.contains(&self.group) => {}
-            ChunkResult::Queued => core.snapshots.restoring.push_back(self.group),
+            ChunkResult::Queued if core.snapshots.restore_queue.contains(&self.group) => {}
+            ChunkResult::Queued => core.snapshots.restore_queue.push_back(self.group),
             ChunkResult::OutOfOrder(next_offset) => {
                 self.send_snapshot_ack(core, sender, next_offset, false)
             }
@@ -151,8 +150,11 @@ impl Replica {
     /// disk still has them, and the replica is quarantined until the new state is installed.
     fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
         let received = core.usage.incoming + core.other_cores_received_bytes();
-        let is_tight = core.node_bytes() + received > core.footprint_max().max(DISCARD_MIN);
-        if is_tight && self.machine.keys() > 0 && !self.is_leader() && !self.machine.is_suspended()
+        let is_tight = core.node_usage() + received > core.footprint_max().max(DISCARD_BYTES_MIN);
+        if is_tight
+            && self.machine.key_count() > 0
+            && !self.is_leader()
+            && !self.machine.is_suspended()
         {
             if !self.is_quarantined() {
                 self.quarantine_for_gap(core, now);
@@ -162,9 +164,9 @@ impl Replica {
     }
 
     /// Restores the next queued snapshot chunk, if any. Returns its length, and whether another chunk is queued.
-    fn restore_piece(&mut self, core: &mut Core) -> Option<(usize, bool)> {
-        let receiving = self.download.receiving.as_mut()?;
-        let bytes = receiving.restore_piece()?;
+    fn restore_chunk(&mut self, core: &mut Core) -> Option<(usize, bool)> {
+        let receiving = self.download.receiver.as_mut()?;
+        let bytes = receiving.restore_chunk()?;
         let (sender, restored) = (receiving.sender, receiving.restored_bytes);
         let more = !receiving.queued_chunks.is_empty();
         if more || !receiving.has_last_chunk {
@@ -176,9 +178,8 @@ impl Replica {
         Some((bytes, more))
     }
 
-    /// Discards the partly received snapshot.
     pub(crate) fn abort_receiving(&mut self, core: &mut Core) {
-        if let Some(receiving) = self.download.receiving.take() {
+        if let Some(receiving) = self.download.receiver.take() {
             receiving.discard(&mut core.garbage);
         }
     }
@@ -193,14 +194,14 @@ impl Replica {
         installed: bool,
     ) {
         let ended = |Sender { node, transfer: its, .. }| (node, its) == (from, transfer);
-        if let Some(ended) = self.download.receiving.take_if(|receiving| ended(receiving.sender)) {
+        if let Some(ended) = self.download.receiver.take_if(|receiving| ended(receiving.sender)) {
             self.send_snapshot_ack(core, ended.sender, bytes, !installed);
         }
     }
 
     /// Whether `sender` has begun a later transfer since this one.
     fn is_stale_transfer(&self, sender: Sender) -> bool {
-        self.download.receiving.as_deref().is_some_and(
+        self.download.receiver.as_deref().is_some_and(
             |SnapshotReceiver { sender: newest, .. }| {
                 (newest.node, newest.term) == (sender.node, sender.term)
                     && newest.transfer > sender.transfer
@@ -210,7 +211,7 @@ impl Replica {
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.
     fn install_received(&mut self, core: &mut Core) -> bool {
-        let Some(receiving) = &mut self.download.receiving else { return false };
+        let Some(receiving) = &mut self.download.receiver else { return false };
         let Sender { node: from, transfer, .. } = receiving.sender;
         let (group, bytes) = (self.group, receiving.restored_bytes);
         match std::mem::take(&mut receiving.loader).finish() {
@@ -252,7 +253,7 @@ impl Replica {
 /// Ends a transfer that holds too much memory. The follower asks again.
 pub(crate) fn abort_snapshot_send(host: &mut Host, now: Time, group: GroupId, to: NodeId) {
     host.core.snapshots.outgoing.abort_for_memory((group, to));
-    if let Some(i) = host.position(group) {
+    if let Some(i) = host.index_of(group) {
         host.step_raft(now, i, raft::Input::SnapshotFailed { to });
     }
 }
@@ -261,14 +262,14 @@ pub(crate) fn abort_snapshot_send(host: &mut Host, now: Time, group: GroupId, to
 pub(crate) fn restore_received(host: &mut Host) {
     let mut left = BYTES_PER_TURN;
     while left > 0 {
-        let Some(group) = host.core.snapshots.restoring.pop_front() else { break };
-        let Some(i) = host.position(group) else { continue };
+        let Some(group) = host.core.snapshots.restore_queue.pop_front() else { break };
+        let Some(i) = host.index_of(group) else { continue };
         host.touch(i);
-        let restored = host.replicas[i].restore_piece(&mut host.core);
+        let restored = host.replicas[i].restore_chunk(&mut host.core);
         let (bytes, more) = restored.unwrap_or_default();
         left = left.saturating_sub(bytes);
         if more {
-            host.core.snapshots.restoring.push_back(group);
+            host.core.snapshots.restore_queue.push_back(group);
         }
     }
 }

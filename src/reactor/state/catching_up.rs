@@ -10,7 +10,7 @@ use sunstar_raft::Raft;
 /// The number of entries that a replica applies in about the time that redirecting a client takes.
 const SMALL_LAG_ENTRIES: u64 = 64;
 
-/// The entries that a replica has to apply after a start. The default value has none.
+/// Tracks the log entries that a restarted replica must apply to catch up. The default value has none.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchingUp {
     /// The last entries of the replica's snapshot and of its log at the start.
@@ -26,7 +26,7 @@ pub(crate) struct CatchingUp {
 /// How far a core is in applying the entries that it found in its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Replay {
+pub struct ReplayProgress {
     /// Entries that follow the snapshots in the log.
     pub entries: u64,
     /// The part of `entries` that is not applied yet.
@@ -64,7 +64,7 @@ impl CatchingUp {
     }
 
     /// Adds this replica's entries to its core's `replay`.
-    pub(crate) fn add_to_replay(&self, replay: &mut Replay, raft: &Raft, leads: bool) {
+    pub(crate) fn add_to_replay(&self, replay: &mut ReplayProgress, raft: &Raft, leads: bool) {
         let left = self.logged_index.0.saturating_sub(raft.applied_index().0);
         replay.entries += self.logged_index.0.saturating_sub(self.snapshot_index.0);
         replay.rest += left;

@@ -104,11 +104,11 @@ impl Drop for ApplyGuard {
 
 /// Records the command that this thread executes from now on, if any.
 #[inline]
-pub(crate) fn set_position(position: Option<u32>) {
+pub(crate) fn set_command_position(position: Option<u32>) {
     POSITION.set(position);
 }
 
-pub(crate) fn position() -> Option<u32> {
+pub(crate) fn command_position() -> Option<u32> {
     POSITION.get()
 }
 

@@ -30,13 +30,13 @@ use crate::messages::whereabouts::GroupLocation;
 
 /// The members and the leader of every group, as far as this core knows them.
 #[derive(Debug)]
-pub(crate) struct Directory {
+pub(crate) struct GroupDirectory {
     groups: VecMap<GroupId, GroupLocation>,
     /// A counter that rises with every change.
     revision: u64,
 }
 
-impl Directory {
+impl GroupDirectory {
     /// Creates a directory that lists each group of `map` with its founding members.
     pub(crate) fn new(map: &ShardMap) -> Self {
         let mut directory = Self { groups: VecMap::new(), revision: 0 };
@@ -77,7 +77,6 @@ impl Directory {
         self.revision
     }
 
-    /// The members and the leader of `group`, if there is such a group.
     pub(crate) fn find(&self, group: GroupId) -> Option<&GroupLocation> {
         self.groups.get(&group)
     }
@@ -100,7 +99,7 @@ mod tests {
 
     const GROUP: GroupId = GroupId(1);
 
-    fn report(index: u64, voter: u64, term: u64, leader: u64) -> GroupLocation {
+    fn location(index: u64, voter: u64, term: u64, leader: u64) -> GroupLocation {
         GroupLocation {
             committed: (Term(2), Index(index)),
             configuration: Configuration::new([NodeId(voter)]),
@@ -117,20 +116,20 @@ mod tests {
             peer_address: format!("p:{id}"),
         };
         let map = ShardMap::initial(vec![info(1), info(2)], 1).expect("valid");
-        let mut directory = Directory::new(&map);
-        let excludes = |directory: &Directory, term, index| {
+        let mut directory = GroupDirectory::new(&map);
+        let excludes = |directory: &GroupDirectory, term, index| {
             directory.excludes(GROUP, NodeId(1), (Term(term), Index(index)))
         };
         assert!(!excludes(&directory, 0, 0), "a member at first");
-        assert!(directory.update(GROUP, &report(9, 2, 3, 2)));
-        assert!(!directory.update(GROUP, &report(9, 2, 3, 2)), "nothing new");
-        assert!(directory.update(GROUP, &report(4, 1, 5, 1)), "an older place, a later leader");
-        assert_eq!(directory.find(GROUP), Some(&report(9, 2, 5, 1)));
+        assert!(directory.update(GROUP, &location(9, 2, 3, 2)));
+        assert!(!directory.update(GROUP, &location(9, 2, 3, 2)), "nothing new");
+        assert!(directory.update(GROUP, &location(4, 1, 5, 1)), "an older place, a later leader");
+        assert_eq!(directory.find(GROUP), Some(&location(9, 2, 5, 1)));
         assert!(excludes(&directory, 2, 8));
         assert!(excludes(&directory, 2, 9), "whatever stands there");
         assert!(excludes(&directory, 1, 12), "begun in an earlier term, and lost");
         assert!(!excludes(&directory, 2, 10), "that is known better there");
         assert!(!excludes(&directory, 3, 7), "in a later term too");
-        assert!(!directory.update(GroupId(7), &report(9, 2, 3, 2)), "no such group");
+        assert!(!directory.update(GroupId(7), &location(9, 2, 3, 2)), "no such group");
     }
 }

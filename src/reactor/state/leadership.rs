@@ -5,9 +5,8 @@ use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_raft::Raft;
 
-/// How often leadership is reviewed in one election timeout. Requests wait one such interval while
-/// no leader is known.
-const REVIEWS_PER_TIMEOUT: u64 = 4;
+/// The number of leadership checks per election timeout. Requests wait one check interval while no leader is known.
+const LEADER_CHECKS_PER_TIMEOUT: u64 = 4;
 
 /// How often the pause between failed attempts at a handover doubles, at most.
 const PAUSE_DOUBLINGS_MAX: u32 = 6;
@@ -17,12 +16,11 @@ const PAUSE_DOUBLINGS_MAX: u32 = 6;
 pub(crate) struct Leadership {
     /// Since when this replica leads; `None` while it does not.
     leads_since: Option<Time>,
-    /// Whether the group's leader is known.
     is_leader_known: bool,
     /// After the leader was lost: until when requests wait for the next one.
     leader_wait_until: Option<Time>,
     /// How often this replica has tried to hand over since it began to lead.
-    attempts: u32,
+    transfer_attempts: u32,
     /// How often this replica has handed over since its node began to stop.
     pub shutdown_transfers: u32,
     /// The earliest time of the next attempt to hand over to a preferred or better connected node,
@@ -36,19 +34,20 @@ pub(crate) struct Leadership {
 
 impl Leadership {
     /// Updates the leadership state after a Raft step.
-    pub(crate) fn observe(&mut self, now: Time, leads: bool, raft: &Raft) {
+    pub(crate) fn update_from_raft(&mut self, now: Time, leads: bool, raft: &Raft) {
         if !leads {
             self.leads_since = None;
             self.asked_voters.clear();
         } else if self.leads_since.is_none() {
             self.leads_since = Some(now);
-            self.attempts = 0;
+            self.transfer_attempts = 0;
         }
         let known = raft.leader().is_some();
         if known {
             self.leader_wait_until = None;
         } else if self.is_leader_known {
-            self.leader_wait_until = Some(now + review_interval(raft.config().election_timeout));
+            self.leader_wait_until =
+                Some(now + leader_check_interval(raft.config().election_timeout));
         }
         self.is_leader_known = known;
     }
@@ -63,8 +62,7 @@ impl Leadership {
         self.leader_wait_until.take_if(|until| *until <= now).is_some()
     }
 
-    /// Whether this replica has led for at least `steady`.
-    pub(crate) fn is_steady(&self, now: Time, steady: Micros) -> bool {
+    pub(crate) fn has_led_for(&self, now: Time, steady: Micros) -> bool {
         self.leads_since.is_some_and(|since| now.since(since) >= steady)
     }
 
@@ -74,16 +72,16 @@ impl Leadership {
     }
 
     /// Whether `node` was already asked to take over leadership because the disk here is full.
-    pub(crate) fn has_asked(&self, node: NodeId) -> bool {
+    pub(crate) fn has_asked_to_lead(&self, node: NodeId) -> bool {
         self.asked_voters.contains(&node)
     }
 
     /// Records that `node` was asked to take over leadership because the disk here is full.
-    pub(crate) fn mark_asked(&mut self, node: NodeId) {
+    pub(crate) fn mark_asked_to_lead(&mut self, node: NodeId) {
         self.asked_voters.push(node);
     }
 
-    /// Records that no voter has taken over. All are asked again after a pause.
+    /// Records that no voter accepted the leadership transfer. All voters are asked again after a backoff.
     pub(crate) fn restart_after_pause(&mut self, now: Time, pause: Micros) {
         self.asked_voters.clear();
         self.record_attempt(now, pause);
@@ -91,13 +89,14 @@ impl Leadership {
 
     /// Records an attempt to hand over, and sets the pause before the next, which doubles each time.
     pub(crate) fn record_attempt(&mut self, now: Time, pause: Micros) {
-        self.next_attempt_at = now + Micros(pause.0 << self.attempts.min(PAUSE_DOUBLINGS_MAX));
-        self.attempts += 1;
+        self.next_attempt_at =
+            now + Micros(pause.0 << self.transfer_attempts.min(PAUSE_DOUBLINGS_MAX));
+        self.transfer_attempts += 1;
     }
 }
 
-pub(crate) fn review_interval(election_timeout: Micros) -> Micros {
-    Micros(election_timeout.0 / REVIEWS_PER_TIMEOUT)
+pub(crate) fn leader_check_interval(election_timeout: Micros) -> Micros {
+    Micros(election_timeout.0 / LEADER_CHECKS_PER_TIMEOUT)
 }
 
 /// Which members cannot reach each other, or are otherwise unfit to lead.

@@ -3,7 +3,7 @@
 use sunstar_base::limits::{FIRST_NODES_MAX, USER_TABLE_MAX};
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Term, UserTable};
 use sunstar_kv::Machine;
-use sunstar_placement::{Command, Layout, Losses, META, Master, Overrides, Refusal};
+use sunstar_placement::{Command, Layout, LostSlots, META, Master, Overrides, Refusal};
 
 use crate::convert::map::{
     MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
@@ -18,8 +18,8 @@ pub(crate) struct MasterState {
     pub decisions: Vec<Decision>,
     /// Whether bootstrap requested concentrating the slots in few groups, and no entry has tried that yet. Not
     /// replicated state: only leaders act on it, and snapshots omit it.
-    pub should_gather: bool,
-    /// The policy requested at bootstrap, until an entry sets one. Like `should_gather`, it is not replicated state.
+    pub should_pack: bool,
+    /// The policy requested at bootstrap, until an entry sets one. Like `should_pack`, it is not replicated state.
     pub initial_policy: Option<Overrides>,
 }
 
@@ -34,7 +34,7 @@ impl MasterState {
     /// Reads the shard master anew, after `machine` has replaced the replica's state. Unanswered
     /// decisions remain.
     pub(crate) fn reload(&mut self, machine: &Machine) {
-        (self.should_gather, self.initial_policy) = (false, None);
+        (self.should_pack, self.initial_policy) = (false, None);
         self.master = master_of(machine).expect("an annex is read where it is taken in");
     }
 
@@ -63,7 +63,7 @@ impl MasterState {
         }
         match decode_map(map) {
             Ok(mut map) => {
-                self.should_gather = std::mem::take(&mut map.layout) == Layout::New;
+                self.should_pack = std::mem::take(&mut map.layout) == Layout::New;
                 self.initial_policy = balances.map(Overrides::for_new_cluster);
                 self.master = Some(Box::new(Master::new(map)));
                 self.store_in_machine(machine);
@@ -100,7 +100,7 @@ impl MasterState {
                     master.change_catalogue(&change, at, machine.version()).map(Some)
                 }
                 Ok(command) => {
-                    self.should_gather &= !matches!(command.base(), Command::Arrange(_));
+                    self.should_pack &= !matches!(command.base(), Command::Arrange(_));
                     self.initial_policy
                         .take_if(|_| matches!(command.base(), Command::SetPolicy(_)));
                     master.apply_with_author(&command, at, author.as_deref()).map(Some)
@@ -133,7 +133,7 @@ impl MasterState {
         newest: &[u8],
         epoch: u64,
         abandoned: &[GroupId],
-        losses: Losses,
+        losses: LostSlots,
     ) {
         let (Some(master), Ok(newest)) = (self.master.as_mut(), decode_map(newest)) else { return };
         let result = master.reconcile(newest, epoch, abandoned, losses, machine.applied().2);
@@ -167,7 +167,7 @@ fn exceeds_node_limit(master: &Master, command: &Command, version: ClusterVersio
 pub(crate) struct Decision {
     pub(crate) term: Term,
     pub(crate) index: Index,
-    /// The new epoch or version of the users, `None` if nothing was to change, or the refusal.
+    /// The new map epoch or user table version; `None` if the request changed nothing.
     pub(crate) result: Result<Option<u64>, Refusal>,
 }
 

@@ -25,10 +25,10 @@ pub(crate) struct Membership {
 impl Membership {
     /// Whether the replica is here and not about to leave.
     pub(crate) fn is_staying(&self) -> bool {
-        self.presence == Presence::Here
+        self.presence == Presence::Hosted
     }
 
-    /// Since which epoch the map names the group's present members.
+    /// Returns the epoch since which the shard map has listed the group's current members.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -44,21 +44,19 @@ impl Membership {
     }
 }
 
-/// Whether a replica is on this core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// The replica is here, and a member of its group.
     #[default]
-    Here,
+    Hosted,
     /// The replica is here but not a member of its group. It is retired unless it becomes a member.
     Leaving {
         /// When a leader last wrote to the replica: one that is being brought up to date is not
         /// about to leave.
-        since: Time,
+        last_contact_at: Time,
     },
     /// The replica has left. Its retirement is being logged, and its snapshot files removed.
     Deleting,
-    /// The replica is gone. Its place in the tables is kept, with its term and vote.
+    /// The replica is deleted. Only its entry in the core's replica list remains, with its term and vote.
     Absent,
 }
 

@@ -38,11 +38,10 @@ pub(crate) struct EntryId {
 #[error("`{0}` is not the ID of a command: copy it whole from the log of a node that aborted")]
 pub struct NotACommandId(String);
 
-/// The commands that a core is to skip.
 #[derive(Default)]
 pub(crate) struct SkippedCommands {
     commands: Vec<CommandId>,
-    /// The commands that no snapshot here is known to cover. `storage::skipped` removes them.
+    /// The skipped commands that no local snapshot is known to cover yet. `storage::skipped` removes them.
     pub awaiting_snapshot: Vec<CommandId>,
 }
 

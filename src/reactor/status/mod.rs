@@ -26,7 +26,7 @@ pub struct CoreStatus {
     pub working_bytes: u64,
     /// The core's share of the node's memory, roughly proportional to its states. The shares add up to `--memory`.
     pub memory_max: u64,
-    /// The bytes reserved for the states beyond their current size.
+    /// The bytes reserved for the growth of the core's state machines.
     pub reserved_bytes: u64,
     /// Whether the node is out of memory: writes that need more are refused.
     pub memory_full: bool,
@@ -76,7 +76,7 @@ pub struct CoreStatus {
     pub images_bytes: u64,
     /// The bytes of the snapshots being received.
     pub snapshots_received_bytes: u64,
-    /// The number of keys of dropped slots and discarded states whose memory is not freed yet.
+    /// The number of keys of dropped slots and discarded state machines whose memory is not freed yet.
     pub unreclaimed_keys: u64,
     /// The number of snapshots finished since startup.
     pub snapshots: u64,
@@ -98,8 +98,8 @@ pub struct GroupStatus {
     pub term: Term,
     /// The group's leader, if known.
     pub leader: Option<NodeId>,
-    /// What the replica may have forgotten, so that it counts in no quorum: `entries`, `is_voter` or
-    /// `everything`. Absent once its peers have repaired it.
+    /// The data that the replica may have lost, which excludes it from quorums: `entries`, `votes` or `everything`.
+    /// Absent once its peers have repaired it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub doubt: Option<&'static str>,
     /// The voters that must still answer before a replica that may have lost data counts in quorums again.
@@ -155,14 +155,14 @@ pub struct GroupStatus {
     /// The last entry after which this replica, as leader, found all members' states equal.
     pub agreed_index: Index,
     /// The last mismatch found between the members' state hashes.
-    pub difference: Option<DifferenceStatus>,
+    pub difference: Option<HashMismatchStatus>,
     /// The epoch of the shard map that the group has begun.
     pub epoch: u64,
     /// The cluster version under which the group applies its entries.
     pub version: u8,
-    /// Slots that the epoch gives the group and that are not served yet.
+    /// The number of slots that are migrating into the group and are not served by it yet.
     pub arriving: usize,
-    /// Slots that the epoch takes from the group and that are not dropped yet.
+    /// The number of slots that are migrating out of the group and are not deleted from it yet.
     pub leaving: usize,
     /// Hash of keys, values and sessions at `applied_index`, 16 hex digits; only when asked for.
     pub state_hash: Option<String>,
@@ -182,7 +182,7 @@ pub struct MemoryView {
     pub image_bytes: u64,
     /// The bytes of the snapshots being received.
     pub incoming_snapshot_bytes: u64,
-    /// The size that the node's states may reach by applying entries for which it reserved no memory.
+    /// The total bytes that the node's state machines may reach by applying entries without a memory reservation.
     pub overcommit_max: u64,
 }
 
@@ -211,9 +211,9 @@ pub struct ReplicaView {
     pub unapplied: u64,
     /// The epoch of the shard map that the group has begun.
     pub epoch: u64,
-    /// Slots that the epoch gives the group and that are not served yet.
+    /// The number of slots that are migrating into the group and are not served by it yet.
     pub arriving: usize,
-    /// Slots that the epoch takes from the group and that are not dropped yet.
+    /// The number of slots that are migrating out of the group and are not deleted from it yet.
     pub leaving: usize,
     /// The latest epoch whose membership change the group has completed.
     pub members_epoch: u64,
@@ -240,15 +240,15 @@ impl GroupStatus {
 
 /// Replicas that held different states after the same entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct DifferenceStatus {
+pub struct HashMismatchStatus {
     /// The entry after which the hashes differ.
     pub index: Index,
     /// Each member's hash, as far as it is known, as 16 hex digits.
     pub hashes: Vec<(NodeId, String)>,
 }
 
-impl DifferenceStatus {
-    fn from_difference(difference: &HashMismatch) -> Self {
+impl HashMismatchStatus {
+    fn from_mismatch(difference: &HashMismatch) -> Self {
         let text = |(&node, hash): (&NodeId, &u64)| (node, format!("{hash:016x}"));
         Self { index: difference.index, hashes: difference.hashes.iter().map(text).collect() }
     }

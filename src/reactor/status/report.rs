@@ -3,7 +3,7 @@
 use sunstar_kv::Evictable;
 use sunstar_raft::RoleKind;
 
-use super::{DifferenceStatus, GroupStatus, ReplicaView};
+use super::{GroupStatus, HashMismatchStatus, ReplicaView};
 use crate::recovery::losses;
 use crate::replica::Replica;
 
@@ -17,10 +17,10 @@ impl Replica {
                 RoleKind::Candidate => "candidate",
                 RoleKind::Leader => "leader",
             },
-            state_bytes: self.counted.state,
+            state_bytes: self.last_usage.state,
             kept_bytes: match evictable {
                 // Skip separating data from working memory, because that costs time for each moving slot.
-                Evictable::None => self.counted.state,
+                Evictable::None => self.last_usage.state,
                 _ => self.machine.data_size().unevictable(evictable),
             },
             term: self.raft.term(),
@@ -36,20 +36,20 @@ impl Replica {
             merge_wait_us: self.lanes.wait_us(),
             lanes: self.lanes.statuses(),
             slots: self.machine.served_slot_count(),
-            keys: self.machine.keys(),
+            keys: self.machine.key_count(),
             expiring_keys: self.machine.expiring_key_count(),
             expiring_in_ms: self.machine.average_ttl().unwrap_or(0),
             sessions: self.machine.session_count() as u64,
             recovering: self.slots.is_fenced() || self.shard_master.is_recovered(),
             quarantined: self.is_quarantined(),
             stalled: self.is_stalled(),
-            heal_attempts: self.agreement.heal_attempts(),
-            agreed_index: self.agreement.agreed_index(),
-            difference: self.agreement.difference().map(DifferenceStatus::from_difference),
+            heal_attempts: self.divergence.heal_attempts(),
+            agreed_index: self.divergence.agreed_index(),
+            difference: self.divergence.last_mismatch().map(HashMismatchStatus::from_mismatch),
             epoch: self.slots.epoch(),
             version: self.machine.version().0,
-            arriving: self.slots.arriving().len(),
-            leaving: self.slots.leaving().len(),
+            arriving: self.slots.arriving_slots().len(),
+            leaving: self.slots.leaving_slots().len(),
             state_hash: (with_hash && !self.lanes.is_stateless())
                 .then(|| format!("{:016x}", self.machine.recomputed_state_hash())),
         }
@@ -69,8 +69,8 @@ impl Replica {
             unapplied: self.unapplied_count(),
             epoch: self.slots.epoch(),
             members_epoch: self.slots.members_epoch(),
-            arriving: self.slots.arriving().len(),
-            leaving: self.slots.leaving().len(),
+            arriving: self.slots.arriving_slots().len(),
+            leaving: self.slots.leaving_slots().len(),
             state_hash: if self.lanes.is_stateless() { 0 } else { self.machine.state_hash() },
         }
     }

@@ -10,14 +10,13 @@ use sunstar_base::{GroupId, Slot};
 use sunstar_kv::Machine;
 
 use crate::host::Host;
-use crate::state::clients::heat::PREFIX_MAX;
+use crate::state::clients::heat::KEY_PREFIX_BYTES_MAX;
 
 /// How many of the largest slots are searched for large keys, and how many keys of each at a time.
 /// A large key makes its slot large.
-const SLOTS_SEARCHED: usize = 16;
-const KEYS_SEARCHED: usize = 128;
+const LARGE_KEY_SEARCH_SLOTS: usize = 16;
+const KEYS_SAMPLED_PER_SLOT: usize = 128;
 
-/// How many of the largest keys are remembered.
 const LARGEST_KEYS_MAX: usize = 10;
 
 /// One measurement of a core's bytes and commands per slot.
@@ -27,7 +26,7 @@ pub struct CoreUsage {
     pub groups: Vec<(GroupId, Vec<SlotUsage>)>,
     /// The reads that were served here for groups that are led elsewhere.
     pub follower_reads: Vec<(GroupId, Slot, u32)>,
-    /// The hottest keys, cut to their first bytes, with their commands since the last reading.
+    /// The hottest keys, truncated, each with its command count since the last usage report.
     pub hot_keys: Vec<KeyUsage>,
     /// The largest keys, cut to their first bytes, with their sizes.
     pub largest_keys: Vec<KeyUsage>,
@@ -40,7 +39,7 @@ pub struct SlotUsage {
     pub slot: Slot,
     /// The bytes of the slot's keys and values.
     pub bytes: u64,
-    /// Commands on the slot since the last reading, estimated from a sample.
+    /// Commands on the slot since the last usage report, estimated from a sample.
     pub commands: u32,
 }
 
@@ -60,7 +59,7 @@ pub struct KeyUsage {
 /// The state that a core keeps between two usage measurements.
 #[derive(Debug, Default)]
 pub(crate) struct UsageTracker {
-    readings: usize,
+    report_count: usize,
     /// The largest keys found so far, untruncated. Each measurement continues the search.
     largest_keys: Vec<KeyUsage>,
     /// The sizes of each group's non-empty slots when last measured, for use while a long command suspends its state.
@@ -83,7 +82,7 @@ impl UsageTracker {
                 self.unmeasured_groups.push(replica.group);
                 before.remove(&replica.group)
             } else {
-                replica.is_leader().then(|| sizes_of(&replica.machine))
+                replica.is_leader().then(|| slot_sizes(&replica.machine))
             };
             self.sizes.extend(sizes.map(|it| (replica.group, it)));
         }
@@ -100,15 +99,15 @@ impl UsageTracker {
         }
         let mut largest = Vec::new();
         for (&group, sizes) in &self.sizes {
-            if host.position(group).is_some_and(|i| host.replicas[i].is_leader()) {
+            if host.index_of(group).is_some_and(|i| host.replicas[i].is_leader()) {
                 largest.extend_from_slice(sizes);
                 groups.push((group, merge_usage(sizes, used.remove(&group).unwrap_or_default())));
             }
         }
-        self.readings += 1;
+        self.report_count += 1;
         self.find_large_keys(host, largest);
         let shown = |it: &KeyUsage| KeyUsage {
-            key: it.key[..it.key.len().min(PREFIX_MAX)].to_vec(),
+            key: it.key[..it.key.len().min(KEY_PREFIX_BYTES_MAX)].to_vec(),
             ..*it
         };
         let written = writes.hot_keys().filter(|it| leader_machine(host, it.0).is_some());
@@ -132,21 +131,20 @@ impl UsageTracker {
         if self.unmeasured_groups.is_empty() {
             return;
         }
-        let machine = |group| host.position(group).map(|i| &host.replicas[i].machine);
+        let machine = |group| host.index_of(group).map(|i| &host.replicas[i].machine);
         let is_free = |group: &mut GroupId| !machine(*group).is_some_and(Machine::is_suspended);
         for group in self.unmeasured_groups.extract_if(.., is_free).collect::<Vec<_>>() {
-            let Some(sizes) = machine(group).map(sizes_of) else { continue };
+            let Some(sizes) = machine(group).map(slot_sizes) else { continue };
             self.find_large_keys(host, sizes.clone());
             self.sizes.insert(group, sizes);
         }
     }
 
-    /// Looks for large keys in the largest of these slots.
     fn find_large_keys(&mut self, host: &Host, mut sizes: Vec<(Slot, u64)>) {
-        if sizes.len() > SLOTS_SEARCHED {
-            sizes.select_nth_unstable_by_key(SLOTS_SEARCHED, |&(_, bytes)| Reverse(bytes));
+        if sizes.len() > LARGE_KEY_SEARCH_SLOTS {
+            sizes.select_nth_unstable_by_key(LARGE_KEY_SEARCH_SLOTS, |&(_, bytes)| Reverse(bytes));
         }
-        let slots = sizes.iter().take(SLOTS_SEARCHED).map(|it| it.0);
+        let slots = sizes.iter().take(LARGE_KEY_SEARCH_SLOTS).map(|it| it.0);
         self.largest_keys.retain_mut(|it| {
             let machine = leader_machine(host, it.slot);
             if machine.is_some_and(Machine::is_suspended) {
@@ -157,7 +155,9 @@ impl UsageTracker {
             bytes.inspect(|&bytes| it.amount = bytes).is_some()
         });
         for (slot, machine) in slots.filter_map(|slot| Some((slot, leader_machine(host, slot)?))) {
-            for (database, key, amount) in machine.sample_keys(slot, self.readings, KEYS_SEARCHED) {
+            for (database, key, amount) in
+                machine.sample_keys(slot, self.report_count, KEYS_SAMPLED_PER_SLOT)
+            {
                 let (found, database) = (&mut self.largest_keys, Some(database));
                 let is_large =
                     found.len() < LARGEST_KEYS_MAX || found.iter().any(|it| it.amount < amount);
@@ -171,7 +171,7 @@ impl UsageTracker {
     }
 }
 
-fn sizes_of(machine: &Machine) -> Vec<(Slot, u64)> {
+fn slot_sizes(machine: &Machine) -> Vec<(Slot, u64)> {
     machine.slot_bytes().filter(|&(_, bytes)| bytes > 0).collect()
 }
 
@@ -189,6 +189,6 @@ fn merge_usage(sizes: &[(Slot, u64)], used: Vec<SlotUsage>) -> Vec<SlotUsage> {
 
 /// The state that has `slot`, if the slot's group is led here.
 fn leader_machine(host: &Host, slot: Slot) -> Option<&Machine> {
-    let replica = &host.replicas[host.position(host.core.map.group_of(slot))?];
+    let replica = &host.replicas[host.index_of(host.core.map.group_of(slot))?];
     replica.is_leader().then_some(&replica.machine)
 }

@@ -52,7 +52,7 @@ pub(crate) fn segment_failed(
                 host.replicas[i].transfer_to_next_voter(&host.core, now);
             }
         }
-        handovers.review_soon(&host.core, now);
+        handovers.schedule_leader_check(&host.core, now);
     }
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
 }
 
 /// Returns the health of the core's disk, which decides which Raft messages the core accepts.
-pub(crate) fn disk_fitness(core: &Core) -> Fitness {
+pub(crate) fn disk_health(core: &Core) -> Fitness {
     if core.disk_stall.is_active() {
         Fitness::Stalled
     } else if !core.persistence.is_full() {

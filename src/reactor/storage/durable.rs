@@ -5,29 +5,29 @@ use sunstar_raft as raft;
 
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::state::storage::persistence::Deferred;
+use crate::state::storage::persistence::DeferredAction;
 
 /// Performs the actions that waited for batches which are now durable.
-pub(crate) fn run_durable_actions(host: &mut Host, now: Time, ready: Vec<Deferred>) {
+pub(crate) fn run_durable_actions(host: &mut Host, now: Time, ready: Vec<DeferredAction>) {
     for release in ready {
         match release {
-            Deferred::Appended(group, term, index) => {
-                let Some(i) = host.position(group) else { continue };
+            DeferredAction::Appended(group, term, index) => {
+                let Some(i) = host.index_of(group) else { continue };
                 host.replicas[i].report_durable(now, term, index);
                 host.touch_if_needed(i);
             }
-            Deferred::Message(group, message) if message.to == host.core.config.node => {
-                let Some(i) = host.position(group) else { continue };
+            DeferredAction::Message(group, message) if message.to == host.core.config.node => {
+                let Some(i) = host.index_of(group) else { continue };
                 host.step_raft(now, i, raft::Input::Message(message));
             }
             // Drop the vote or acknowledgement if the replica has been retired meanwhile.
-            Deferred::Message(group, message) => {
-                if let Some(i) = host.position(group) {
+            DeferredAction::Message(group, message) => {
+                if let Some(i) = host.index_of(group) {
                     host.replicas[i].send(&mut host.core, now, &message);
                 }
             }
             // The log records that the group has left, so its snapshots may go too.
-            Deferred::Retired(group) => host.core.snapshots.remove(&[group]),
+            DeferredAction::Retired(group) => host.core.snapshots.remove(&[group]),
         }
     }
 }
@@ -35,9 +35,9 @@ pub(crate) fn run_durable_actions(host: &mut Host, now: Time, ready: Vec<Deferre
 /// Drops the oldest applied entries from memory while they exceed the core's limit.
 pub(crate) fn evict_old_entries(host: &mut Host, now: Time) {
     while let Some(oldest) =
-        host.core.retention.cached_entries.excess(host.core.config.entries_memory_max)
+        host.core.retention.cached_entries.span_to_evict(host.core.config.entries_memory_max)
     {
-        if let Some(i) = host.position(oldest.group) {
+        if let Some(i) = host.index_of(oldest.group) {
             let stored_from = host.core.persistence.log().first_stored_index(oldest.group);
             if !host.replicas[i].evict(now, oldest.upto, stored_from) {
                 return;

@@ -9,20 +9,20 @@ use sunstar_base::{GroupId, Index, NodeId};
 use crate::host::Host;
 
 /// Drops the followers that no longer need old entries, and makes the log retain those that the rest need.
-pub(super) fn review_laggards(host: &mut Host) {
-    let mut laggards = std::mem::take(&mut host.core.retention.laggards);
+pub(super) fn update_lagging_followers(host: &mut Host) {
+    let mut laggards = std::mem::take(&mut host.core.retention.lagging_followers);
     laggards.retain(|&follower, next| {
-        next_needed(host, follower, *next).map(|it| *next = it).is_some()
+        first_needed_index(host, follower, *next).map(|it| *next = it).is_some()
     });
     let needs = laggards.iter().map(|(&(group, _), &next)| (group, next));
     host.core.persistence.log_mut().retain_entries(needs);
-    host.core.retention.laggards = laggards;
+    host.core.retention.lagging_followers = laggards;
     host.core.retention.has_new_laggard = false;
 }
 
 /// Returns the first entry to retain for a lagging follower that last needed `next`; `None` to retain nothing.
-fn next_needed(host: &Host, (group, node): (GroupId, NodeId), next: Index) -> Option<Index> {
-    let (core, raft) = (&host.core, &host.replicas[host.position(group)?].raft);
+fn first_needed_index(host: &Host, (group, node): (GroupId, NodeId), next: Index) -> Option<Index> {
+    let (core, raft) = (&host.core, &host.replicas[host.index_of(group)?].raft);
     let matched = raft.match_index(node)?;
     // An append names the term of the entry before it, which may have to be read too.
     let has_caught_up = matched >= next && matched.next() >= raft.first_index();
@@ -30,14 +30,14 @@ fn next_needed(host: &Host, (group, node): (GroupId, NodeId), next: Index) -> Op
     let is_wanted = core.retention.has_disk_room && core.peers.is_up(node) && !has_caught_up;
     // Bound the retained log: a follower may be stuck in an idle group or a secondary lane while other groups write.
     let span = core.persistence.log().bytes_from_entry(group, next).unwrap_or(0);
-    let is_excessive = prefers_snapshot(span, core.node_bytes(), core.config.entries_memory_max);
+    let is_excessive = prefers_snapshot(span, core.node_usage(), core.config.entries_memory_max);
     (is_wanted && !is_excessive && !is_snapshot_cheaper(host, group, next)).then_some(next)
 }
 
-/// Whether a follower had better be sent a snapshot than the entries from `from` on.
+/// Whether sending a follower a snapshot is cheaper than sending it the entries starting at `from`.
 pub(super) fn is_snapshot_cheaper(host: &Host, group: GroupId, from: Index) -> bool {
     // A secondary lane's snapshot is small, but the follower would then need the group's whole state.
-    let Some(i) = host.position(group).filter(|_| group.lane() == 0) else { return false };
+    let Some(i) = host.index_of(group).filter(|_| group.lane() == 0) else { return false };
     let (replica, log) = (&host.replicas[i], host.core.persistence.log());
     // A merged state may not have reached the wanted entries of this log.
     let covered = replica.applied_in_lane(group);

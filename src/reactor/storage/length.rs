@@ -6,19 +6,19 @@
 //!
 //! Only a snapshot can free the log, so a long log must never take the room that snapshots need.
 
-use super::laggards::review_laggards;
+use super::laggards::update_lagging_followers;
 use crate::core::Core;
 use crate::host::Host;
 use crate::state::snapshots::pace::BYTES_PER_LOGGED_BYTE;
 
 /// Decides from the volume's `free_bytes` how long the log may grow, and removes the spare segments beyond that.
-pub(crate) fn note_free_space(host: &mut Host, free_bytes: u64) {
+pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
     let core = &mut host.core;
     // Leave disk space for all cores to write a snapshot at once while their logs keep growing.
     let logs = core.config.base_log_bytes().saturating_mul(core.config.smp.into());
-    let needed = size_with_log_growth(core.node_bytes()).saturating_add(logs);
+    let needed = size_with_log_growth(core.node_usage()).saturating_add(logs);
     core.retention.has_disk_room = free_bytes > needed;
-    review_laggards(host);
+    update_lagging_followers(host);
     let files_max = size_with_log_growth(segments_max(&host.core));
     host.core.persistence.remove_spare_segments(files_max);
 }

@@ -42,7 +42,7 @@ pub(super) fn deliver_loaded(host: &mut Host, records: Vec<(GroupId, EntryRecord
         by_group.entry(group).or_default().extend(convert::record_to_entry(record));
     }
     for (group, entries) in by_group {
-        let Some(i) = host.position(group) else { continue };
+        let Some(i) = host.index_of(group) else { continue };
         let replica = host.touch(i);
         replica.raft.load(entries, &mut replica.output);
     }
@@ -54,8 +54,11 @@ impl Replica {
         let (next, applied) = (*self.raft.unloaded()?.start(), self.raft.applied_index());
         // Read ahead of the merge's position, since unmerged entries stay in memory. A quarantined replica merges
         // nothing and needs its log to advance for repair, so it uses Raft's applied index.
-        let taken =
-            if self.is_quarantined() { applied } else { self.lanes.consumed(self.group, applied) };
+        let taken = if self.is_quarantined() {
+            applied
+        } else {
+            self.lanes.last_merged(self.group, applied)
+        };
         let has_room = self.raft.bytes_loaded_after(taken.min(applied)) <= read_ahead_bytes(core);
         (has_room && next <= self.raft.commit_index()).then_some((self.group, next))
     }

@@ -17,14 +17,14 @@ use sunstar_raft as raft;
 
 use super::laggards::is_snapshot_cheaper;
 use super::loading::{begin_loading, deliver_loaded};
-use super::rewriting::rewrite_read;
+use super::rewriting::handle_rewrite_read;
 use crate::convert;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::state::storage::old_entries::Request;
 
 /// The most reads of the log in flight at once: each holds its bytes in memory.
-const READS_MAX: usize = 4;
+const READS_IN_FLIGHT_MAX: usize = 4;
 
 /// The most bytes of one read, unless one batch alone is larger. It bounds what one event-loop turn spends on sending
 /// or copying entries.
@@ -40,7 +40,7 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
             .log_reads
             .push(host.core.retention.old_entries.begin(Request::UnloadedPayloads, stretch));
     }
-    while host.core.retention.old_entries.in_flight.len() < READS_MAX
+    while host.core.retention.old_entries.in_flight.len() < READS_IN_FLIGHT_MAX
         && let Some(wanted) = host.core.retention.old_entries.waiting.pop_front()
     {
         let stretch = match wanted {
@@ -64,17 +64,17 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
             (None, Request::Entries { group, from, to }) => {
                 deliver_entries(host, now, group, to, from, Vec::new());
             }
-            (None, _) => rewrite_read(&mut host.core, None),
+            (None, _) => handle_rewrite_read(&mut host.core, None),
         }
     }
 }
 
-/// Whether a read is of entries that are neither in memory nor applied, so that no snapshot can stand in for them.
+/// Whether a log read is for entries that are neither in memory nor applied, so that no snapshot can replace them.
 fn is_unloaded(host: &Host, wanted: Request) -> bool {
     let Request::Entries { group, from, .. } = wanted else {
         return matches!(wanted, Request::UnloadedPayloads);
     };
-    let unloaded = host.position(group).and_then(|i| host.replicas[i].raft.unloaded());
+    let unloaded = host.index_of(group).and_then(|i| host.replicas[i].raft.unloaded());
     unloaded.is_some_and(|it| it.contains(&from))
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn handle_log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8
             host.core.retention.load_error = found.err();
         }
         Request::UnloadedPayloads => deliver_loaded(host, found.unwrap_or_default()),
-        Request::SegmentRewrite(_) => rewrite_read(&mut host.core, Some((&stretch, found))),
+        Request::SegmentRewrite(_) => handle_rewrite_read(&mut host.core, Some((&stretch, found))),
         Request::Entries { group, from, to } => {
             let records = found.unwrap_or_else(|error| {
                 tracing::warn!(%group, follower = %to, %error, "entries read back are damaged");
@@ -110,7 +110,7 @@ fn deliver_entries(
     from: Index,
     entries: Vec<raft::Entry>,
 ) {
-    if let Some(i) = host.position(group) {
+    if let Some(i) = host.index_of(group) {
         host.step_raft(now, i, raft::Input::EntriesRead { to, from, entries });
     }
 }

@@ -6,11 +6,11 @@
 use crate::effects::Effects;
 use crate::host::Host;
 
-/// Instructions that a core's replay may take for each byte that its log may have: a few seconds by default.
+/// The replay budget, in metered instructions per byte of allowed log size. It totals a few seconds by default.
 const INSTRUCTIONS_PER_LOG_BYTE: u64 = 4;
 
-/// The instructions of replay that a snapshot must spare for each byte of its state. This keeps
-/// snapshots a small part of the work.
+/// A snapshot is taken only if it saves replaying this many instructions per byte of state. This keeps snapshots a
+/// small part of the work.
 const INSTRUCTIONS_PER_STATE_BYTE: u64 = 2;
 
 /// How many times the total replay cost is checked while it grows to its limit.

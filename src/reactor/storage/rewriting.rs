@@ -22,7 +22,7 @@
 use sunstar_base::{GroupId, Time};
 use sunstar_wal::{BatchNumber, EntryRecord, LogError, PinningGroup, ReadSpan, SegmentId};
 
-use super::laggards::review_laggards;
+use super::laggards::update_lagging_followers;
 use super::length::{is_log_too_long, segment_budget};
 use super::replay::snapshot_for_replay;
 use super::skipped::snapshot_past_skipped;
@@ -42,11 +42,10 @@ const REWRITE_THRESHOLD_DIVISOR: u64 = 8;
 /// The divisor N: a snapshot's fixed cost (creating, renaming and flushing files) counts as copying 1/N of a segment.
 const SNAPSHOT_COST_DIVISOR: u64 = 64;
 
-/// Goes on with the snapshot being written, begins one that is due, and frees the oldest segment if
-/// there are too many.
+/// Frees log space: continues or starts a snapshot, and frees the oldest segment if the log has too many.
 pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     if host.core.retention.has_new_laggard {
-        review_laggards(host);
+        update_lagging_followers(host);
     }
     continue_snapshot(host, now, effects);
     if host.core.snapshots.can_start_write(now) {
@@ -65,7 +64,7 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     let can_make = host.core.snapshots.can_start_write(now);
     let log = host.core.persistence.log();
     let enough = !is_log_too_long(&host.core);
-    if host.core.retention.rewriting.is_some() {
+    if host.core.retention.segment_rewrite.is_some() {
         continue_rewriting(host);
     } else if let Some(oldest) = log.oldest_segment()
         && can_make
@@ -79,13 +78,13 @@ fn continue_snapshot(host: &mut Host, now: Time, effects: &mut Effects) {
     let core = &mut host.core;
     // Write the snapshot at full speed if log space or memory runs short, which would block writes. Also do so if a
     // state that has shrunk awaits its own snapshot, because this snapshot may retain its deleted keys.
-    let is_urgent = core.snapshots.piece_due
+    let is_urgent = core.snapshots.is_chunk_due
         && (segment_budget(core) == 0
             || core.has_image_pressure()
             || !core.memory.shrunk_groups.is_empty());
     let (_, logged, _) = core.persistence.totals();
     if !core.snapshots.throttle(now, logged, is_urgent) {
-        core.snapshots.write_due_piece(effects);
+        core.snapshots.write_due_chunk(effects);
     }
 }
 
@@ -122,7 +121,7 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
 
 /// Whether a group is still replaying entries from disk, and log compaction should wait for the replay.
 fn is_replay_awaited(host: &Host, group: GroupId) -> bool {
-    host.position(group).is_some_and(|i| {
+    host.index_of(group).is_some_and(|i| {
         let (replica, retention) = (&host.replicas[i], &host.core.retention);
         let goes_on = retention.is_loading
             || replica.has_more_to_apply()
@@ -132,16 +131,16 @@ fn is_replay_awaited(host: &Host, group: GroupId) -> bool {
 }
 
 fn begin_rewriting(host: &mut Host, segment: SegmentId) {
-    let (next, entries) = (BatchNumber::default(), Vec::new());
-    host.core.retention.rewriting =
-        Some(SegmentRewrite { segment, next, is_reading: false, entries });
+    let (next_batch, entries) = (BatchNumber::default(), Vec::new());
+    host.core.retention.segment_rewrite =
+        Some(SegmentRewrite { segment, next_batch, is_reading: false, entries });
     continue_rewriting(host);
 }
 
 /// The bytes of the oldest segment that a snapshot of `holder` would free, and the replica's
 /// position; `None` if it can take no useful snapshot.
 fn freeable_bytes(host: &Host, holder: &PinningGroup) -> Option<(usize, usize)> {
-    let i = host.position(holder.group)?;
+    let i = host.index_of(holder.group)?;
     let replica = &host.replicas[i];
     let frees = if replica.lanes.is_stateless() {
         replica.compact_limit().is_some()
@@ -159,7 +158,7 @@ fn snapshot_cost(host: &Host, i: usize) -> u64 {
 
 /// Whether a lane waits for a snapshot of its group's state.
 fn awaits_state_snapshot(host: &mut Host, now: Time, group: GroupId) -> bool {
-    host.position(group).is_some_and(|i| request_state_snapshot(host, now, i))
+    host.index_of(group).is_some_and(|i| request_state_snapshot(host, now, i))
 }
 
 /// Copies the entries already read from the segment being freed to the log's head, or reads its next range.
@@ -168,48 +167,48 @@ fn continue_rewriting(host: &mut Host) {
     let low = host.core.persistence.is_reserve_low();
     let log = host.core.persistence.log();
     let (oldest, busy) = (log.oldest_segment(), log.has_staged_copies());
-    let Some(rewriting) = &mut host.core.retention.rewriting else { return };
+    let Some(rewriting) = &mut host.core.retention.segment_rewrite else { return };
     let found = std::mem::take(&mut rewriting.entries);
     if low || oldest != Some(rewriting.segment) {
-        host.core.retention.rewriting = None;
+        host.core.retention.segment_rewrite = None;
     } else if !found.is_empty() {
         for (group, record) in found {
             copy_entry(host, group, record);
         }
     } else if !rewriting.is_reading && !busy {
         rewriting.is_reading = true;
-        host.core.retention.old_entries.enqueue(Request::SegmentRewrite(rewriting.next));
+        host.core.retention.old_entries.enqueue(Request::SegmentRewrite(rewriting.next_batch));
     }
 }
 
 fn copy_entry(host: &mut Host, group: GroupId, record: EntryRecord) {
-    let Some(i) = host.position(group) else { return };
+    let Some(i) = host.index_of(group) else { return };
     let (raft, index) = (&host.replicas[i].raft, record.index);
     if index <= raft.applied_index() || raft.term_at(index) == Some(record.term) {
         host.core.persistence.log_mut().stage_copy(group, record);
     }
 }
 
-/// Takes the result of reading a part of the segment being freed. `None` means that no more of it
-/// is needed. If it cannot be read, snapshots must free it.
-pub(super) fn rewrite_read(
+/// Handles the result of reading part of the segment being freed. `None` means that no more of the segment is needed.
+/// An unreadable segment must be freed by snapshots.
+pub(super) fn handle_rewrite_read(
     core: &mut Core,
     read: Option<(&ReadSpan, Result<GroupEntries, LogError>)>,
 ) {
-    let Some(rewriting) = &mut core.retention.rewriting else { return };
+    let Some(rewriting) = &mut core.retention.segment_rewrite else { return };
     rewriting.is_reading = false;
     match read {
         Some((stretch, Ok(found))) if stretch.segment == rewriting.segment => {
-            rewriting.next = stretch.last_batch().next();
+            rewriting.next_batch = stretch.last_batch().next();
             rewriting.entries = found;
         }
         Some((stretch, Err(error))) => {
             let segment = stretch.segment;
             tracing::warn!(%segment, %error, "a segment cannot be written again: it is damaged");
             core.retention.unreadable_segment = Some(segment);
-            core.retention.rewriting = None;
+            core.retention.segment_rewrite = None;
         }
-        _ => core.retention.rewriting = None,
+        _ => core.retention.segment_rewrite = None,
     }
 }
 
@@ -217,7 +216,7 @@ pub(super) fn rewrite_read(
 /// must not be written: its file would replace a later snapshot, from which the log goes on.
 fn begin_install(host: &mut Host, now: Time, effects: &mut Effects) {
     while let Some((group, meta, install)) = host.core.snapshots.next_install() {
-        let Some(i) = host.position(group) else {
+        let Some(i) = host.index_of(group) else {
             host.core.garbage.add_machine(install.machine);
             continue;
         };
@@ -231,5 +230,4 @@ fn begin_install(host: &mut Host, now: Time, effects: &mut Effects) {
     }
 }
 
-/// The entries read from a segment, each with its group.
 type GroupEntries = Vec<(GroupId, EntryRecord)>;

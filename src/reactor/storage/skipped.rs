@@ -20,16 +20,16 @@ pub(super) fn snapshot_past_skipped(host: &mut Host, now: Time, effects: &mut Ef
     host.core.outbox.answers.skips.awaiting_snapshot = uncovered;
 }
 
-/// Begins a snapshot that covers the skipped command `id`, or withholds its entry if there is one.
-/// Returns whether the entry is withheld.
+/// Withholds the entry of the skipped command `id` from followers if a snapshot covers it, and otherwise starts that
+/// snapshot. Returns whether the entry is withheld.
 fn maybe_withhold_entry(host: &mut Host, now: Time, id: CommandId, effects: &mut Effects) -> bool {
     let (group, index) = (id.entry.group, id.entry.index);
-    let Some(i) = host.position(group).filter(|&i| host.replicas[i].is_hosted()) else {
+    let Some(i) = host.index_of(group).filter(|&i| host.replicas[i].is_hosted()) else {
         return false;
     };
     let replica = &host.replicas[i];
     let snapshot_index = replica.durable.snapshot_index();
-    if replica.lanes.merging.as_ref().map_or(snapshot_index, |it| it.snapshot_index) < index {
+    if replica.lanes.merger.as_ref().map_or(snapshot_index, |it| it.snapshot_index) < index {
         let has_passed = replica.applied_index() >= index && !replica.machine.is_suspended();
         if has_passed && host.may_snapshot(i) && host.core.snapshots.can_start_write(now) {
             host.core.start_compaction(&mut host.replicas[i], effects);

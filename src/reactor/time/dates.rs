@@ -70,8 +70,8 @@ impl ClockTimers {
     }
 }
 
-/// The offset from log time to the time of day that the voters' clocks give, kept at `present`
-/// where they allow that. `None` while a voter that is up has not reported its clock.
+/// Returns the offset from log time to the voters' wall clocks, keeping the current offset `present` if their clocks
+/// allow it. `None` while a voter that is up has not reported its clock.
 fn date_offset(
     core: &Core,
     members: &Configuration,

@@ -28,7 +28,7 @@ use crate::state::time::{ClientPause, Expirer};
 const EXPIRY_INTERVAL: Micros = Micros::from_millis(100);
 
 /// The delay before the leader retries an expiry entry that it could not propose.
-const RETRY_AFTER: Micros = Micros::from_millis(20);
+const EXPIRY_RETRY_DELAY: Micros = Micros::from_millis(20);
 
 /// Stops this core's groups from removing keys by themselves until the client pause ends at `until`.
 pub(crate) fn pause_key_removal(host: &mut Host, now: Time, until: Time) {
@@ -40,18 +40,17 @@ pub(crate) fn pause_key_removal(host: &mut Host, now: Time, until: Time) {
 }
 
 impl ClockTimers {
-    /// Sets the timer for the next key expiry of the replica at `i`.
     pub(crate) fn schedule_expiry(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         if is_planted(PlantedBug::ExpiresByOwnClock) {
-            replica.machine.expire_by_own_clock(host.core.config.wall(now));
+            replica.machine.expire_by_own_clock(host.core.config.clock(now));
         }
         let wanted = replica.next_expiry(&host.core, now);
-        let before = replica.time.expiring.next_at;
+        let before = replica.time.expirer.next_at;
         if before == wanted {
             return;
         }
-        replica.time.expiring.next_at = wanted;
+        replica.time.expirer.next_at = wanted;
         if let Some(at) = before {
             self.expiries.remove(at, i);
         }
@@ -63,7 +62,7 @@ impl ClockTimers {
     /// Proposes an entry to advance log time in each group with an expired key. `is_paused`: a backup has paused writes.
     pub(crate) fn expire(&mut self, host: &mut Host, now: Time, is_paused: bool) {
         while let Some(i) = self.expiries.pop_expired(now) {
-            host.replicas[i].time.expiring.next_at = None;
+            host.replicas[i].time.expirer.next_at = None;
             host.replicas[i].propose_time_advance(&host.core, now, is_paused);
             host.touch(i);
         }
@@ -74,52 +73,52 @@ impl Replica {
     /// Returns when the leader proposes its next expiry entry: at the first key's expiry, subject to the rate limit.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
         if !self.may_decide() || !self.slots.has_begun() {
-            (self.time.expiring.proposed, self.time.expiring.is_awaited) = (Index::ZERO, false);
+            (self.time.expirer.proposed_index, self.time.expirer.is_awaited) = (Index::ZERO, false);
             return None;
         }
-        if self.time.expiring.proposed > self.log_applied().0 {
+        if self.time.expirer.proposed_index > self.last_applied_in_log().0 {
             return None;
         }
         let due = WallTime(self.machine.next_expiry()?.saturating_mul(1_000));
         self.log_time(core, now);
         let at = self.time.log_clock.when(due);
-        let Expirer { proposed_at, failed_at, is_awaited, .. } = self.time.expiring;
+        let Expirer { proposed_at, failed_at, is_awaited, .. } = self.time.expirer;
         let is_left = due <= self.machine.clock()
-            && !self.keeps_due_keys(now)
+            && !self.defers_key_expiry(now)
             && !is_planted(PlantedBug::DueKeysPileUp);
         let paused_until =
             proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + EXPIRY_INTERVAL);
         let at = at.max(paused_until.unwrap_or_default());
-        Some(at.max(failed_at.map(|at| at + RETRY_AFTER).unwrap_or_default()))
+        Some(at.max(failed_at.map(|at| at + EXPIRY_RETRY_DELAY).unwrap_or_default()))
     }
 
-    fn keeps_due_keys(&self, now: Time) -> bool {
+    fn defers_key_expiry(&self, now: Time) -> bool {
         self.time.data_floor(now).is_some() && self.machine.rules().passes_time_alone()
     }
 
     /// Proposes an entry without commands.
     fn propose_time_advance(&mut self, core: &Core, now: Time, is_paused: bool) {
-        self.time.expiring.failed_at = Some(now);
+        self.time.expirer.failed_at = Some(now);
         // On a full disk the entry can wait, unless a read needs it. Queued commands make an entry
         // anyway.
         let persistence = &core.persistence;
-        let has_room = !persistence.is_full()
-            || self.time.expiring.is_awaited && !persistence.is_reserve_low();
+        let has_room =
+            !persistence.is_full() || self.time.expirer.is_awaited && !persistence.is_reserve_low();
         let may_write = has_room && persistence.can_write() && !is_paused;
         if !may_write || self.requests.has_commands() {
             return;
         }
         let wall = self.log_time(core, now);
         let mut payload = Bytes::default();
-        if self.keeps_due_keys(now) {
+        if self.defers_key_expiry(now) {
             let mut order = Vec::new();
             Order::ADVANCE_TIME.encode(&mut order);
             payload = Bytes::copy_of(&order);
         }
         if let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output) {
-            let (next_at, proposed_at) = (self.time.expiring.next_at, Some(now));
-            self.time.expiring =
-                Expirer { next_at, proposed_at, proposed: index, ..Expirer::default() };
+            let (next_at, proposed_at) = (self.time.expirer.next_at, Some(now));
+            self.time.expirer =
+                Expirer { next_at, proposed_at, proposed_index: index, ..Expirer::default() };
         }
     }
 }

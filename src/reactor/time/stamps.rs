@@ -15,7 +15,6 @@ use crate::replica::clock::logged_date_offset;
 const CLOCK_LAG_WAIT_MAX: Micros = Micros::from_secs(5);
 
 impl Replica {
-    /// Handles the log time that another member reports.
     fn handle_peer_log_time(&mut self, now: Time, from: NodeId, time: WallTime) {
         if self.is_leader() {
             if self.time.log_clock.led != self.raft.term() {
@@ -42,7 +41,7 @@ impl ClockTimers {
         if host.core.peers.record_clock(now, from, &clock) {
             self.date_check_at = Some(now);
         }
-        if let Some((i, time)) = host.position(group).zip(log_time) {
+        if let Some((i, time)) = host.index_of(group).zip(log_time) {
             host.replicas[i].handle_peer_log_time(now, from, time);
         }
     }
@@ -55,12 +54,12 @@ impl ClockTimers {
         if core.config.core.0 > 0 {
             return;
         }
-        let wall = core.config.wall(now);
+        let wall_time = core.config.clock(now);
         for node in core.peers.broadcast_targets() {
             // Send no log time, because the group ID here only selects the receiving core.
             for number in 0..core.peers.smp(node).unwrap_or_default() {
                 let group = GroupId(number.into());
-                let clock = PeerClock { group, log_time: None, wall, clock: now };
+                let clock = PeerClock { group, log_time: None, wall_time, clock: now };
                 core.peers.send_clock(node, clock);
             }
         }
@@ -69,7 +68,7 @@ impl ClockTimers {
 
 /// Returns how long to wait after recovery for the wall clock to catch up with the dates of the last entries.
 pub(crate) fn wall_clock_lag(host: &Host, now: Time) -> Micros {
-    let wall = host.core.config.wall(now);
+    let wall = host.core.config.clock(now);
     let lags = host.replicas.iter().filter(|it| !it.lanes.is_stateless()).map(|replica| {
         let ahead = logged_date_offset(&replica.raft, &replica.machine);
         let date = replica.time.log_clock.stamp.0.saturating_add_signed(ahead);

@@ -29,8 +29,8 @@ impl Reactor {
             self.node_changed(now, node);
             self.handovers.campaign_where_preferred(&mut self.host, now);
             announce_all_locations(&mut self.host, node);
-            self.comparisons.recheck_node(&mut self.host, now, node);
-            self.users.review_soon();
+            self.hash_checks.recheck_node(&mut self.host, now, node);
+            self.users.schedule_sync();
             self.host.core.broker.node_up(now, node);
         } else if !first {
             // Recheck group members, because the node's replacement disk may have been mistaken for its original one.
@@ -56,7 +56,7 @@ impl Reactor {
         if !self.host.core.map.lanes.is_empty()
             || self.host.replicas.iter().any(|it| it.is_hosted() && it.is_catching_up())
         {
-            self.handovers.review_soon(&self.host.core, now);
+            self.handovers.schedule_leader_check(&self.host.core, now);
         }
         let input = self.host.core.peers.liveness(node);
         for i in 0..self.host.replicas.len() {
@@ -105,12 +105,12 @@ impl Reactor {
         bootstrap_groups(&mut self.host, now);
         query_new_groups(&mut self.host, before);
         self.handovers.campaign_where_preferred(&mut self.host, now);
-        self.handovers.review_soon(&self.host.core, now);
+        self.handovers.schedule_leader_check(&self.host.core, now);
         self.members.schedule_comparison(now);
     }
 
     /// Recomputes which nodes this core does not monitor, if that set is stale.
-    pub(super) fn review_mesh(&mut self, effects: &mut Effects) {
+    pub(super) fn update_unwatched_nodes(&mut self, effects: &mut Effects) {
         if !self.host.core.peers.is_mesh_stale() {
             return;
         }

@@ -10,21 +10,21 @@ use sunstar_wire::peer::{self, HashMessage, PeerMessage};
 use super::Reactor;
 use crate::admin::{Caller, Kind, LeaderRequest};
 use crate::clients::routing::{handle_client_closed, route_forwarded_frame};
-use crate::convert::{self, Incoming};
+use crate::convert::{self, IncomingMessage};
 use crate::effects::CoreMessage;
 use crate::master::map::use_overdue_map;
 use crate::master::versions::{handle_peer_versions, handle_version_trusted, set_version_in_force};
-use crate::members::operations::execute;
+use crate::members::operations::execute_operation;
 use crate::members::presence::{is_from_leader, postpone_retirement};
 use crate::members::replacement::accepts_sender;
-use crate::memory::applying::memory_fitness;
+use crate::memory::applying::memory_health;
 use crate::memory::turn::deliver_memory_message;
 use crate::merging::turn::handle_lane_message;
-use crate::messages::admin::{GroupOperation, GroupReason, refusal};
+use crate::messages::admin::{GroupError, GroupOperation, refusal};
 use crate::messages::master::MasterRequest;
-use crate::movement::paths::Origin;
+use crate::movement::paths::MessageOrigin;
 use crate::planted::{PlantedBug, is_planted};
-use crate::storage::disk_full::disk_fitness;
+use crate::storage::disk_full::disk_health;
 
 /// The approximate bytes of slot chunks that one event-loop turn exports or imports.
 const MOVE_BYTES_PER_TURN: usize = 1 << 20;
@@ -46,7 +46,7 @@ impl Reactor {
         // Check the peer's user table version only after its messages, because one of them may carry that table.
         self.users.handle_peer_version(&mut self.host.core, from.node, batch.users_version());
         for clock in batch.clocks() {
-            self.alarms.handle_peer_clock(&mut self.host, now, from.node, clock);
+            self.clock_timers.handle_peer_clock(&mut self.host, now, from.node, clock);
         }
     }
 
@@ -54,12 +54,12 @@ impl Reactor {
         let (group, term) = (message.group, message.term);
         let i = self
             .host
-            .position(group)
+            .index_of(group)
             .or_else(|| self.members.create_replica(&mut self.host, now, &message));
         let leads = is_from_leader(&message);
-        let incoming = convert::incoming(from.node, self.host.core.config.node, message);
+        let incoming = convert::from_wire(from.node, self.host.core.config.node, message);
         match (incoming, i) {
-            (Some(Incoming::GroupLocation(told)), _) => {
+            (Some(IncomingMessage::GroupLocation(told)), _) => {
                 self.members.handle_location(
                     &mut self.host,
                     &mut self.movement,
@@ -68,19 +68,19 @@ impl Reactor {
                     &told,
                 );
             }
-            (Some(Incoming::AdminRequest { request, body }), _) => {
+            (Some(IncomingMessage::AdminRequest { request, body }), _) => {
                 self.handle_admin_request(now, from.node, group, request, body);
             }
-            (Some(Incoming::AdminReply { request, body }), _) => {
+            (Some(IncomingMessage::AdminReply { request, body }), _) => {
                 self.administration.handle_reply(&mut self.host.core, request, body);
             }
-            (Some(Incoming::UserSync(message)), _) => {
+            (Some(IncomingMessage::UserSync(message)), _) => {
                 self.users.receive(&mut self.host.core, from.node, &message);
             }
-            (Some(Incoming::PubSub(body)), _) => {
+            (Some(IncomingMessage::PubSub(body)), _) => {
                 self.host.core.broker.handle_peer_packet(now, from, body);
             }
-            (Some(Incoming::Map { epoch, body }), _) => {
+            (Some(IncomingMessage::Map { epoch, body }), _) => {
                 self.placement.handle_map_message(
                     &mut self.host,
                     &mut self.movement,
@@ -90,15 +90,15 @@ impl Reactor {
                     body,
                 );
             }
-            (Some(Incoming::SlotMigration { body, sender, hops }), _) => {
-                let origin = Origin { sender, node: from.node };
+            (Some(IncomingMessage::SlotMigration { body, sender, hops }), _) => {
+                let origin = MessageOrigin { sender, node: from.node };
                 self.movement.receive_or_relay(&mut self.host, now, group, origin, hops, body);
             }
-            (Some(Incoming::Raft(message)), Some(i))
-                if disk_fitness(&self.host.core)
-                    .max(memory_fitness(&self.host, i))
+            (Some(IncomingMessage::Raft(message)), Some(i))
+                if disk_health(&self.host.core)
+                    .max(memory_health(&self.host, i))
                     .declines(&message.body) => {}
-            (Some(Incoming::Raft(mut message)), Some(i))
+            (Some(IncomingMessage::Raft(mut message)), Some(i))
                 if accepts_sender(&self.host, i, &message) =>
             {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
@@ -118,7 +118,7 @@ impl Reactor {
                     postpone_retirement(&mut self.host, now, i, from.node);
                 }
             }
-            (Some(Incoming::SnapshotChunk(chunk)), Some(i)) => {
+            (Some(IncomingMessage::SnapshotChunk(chunk)), Some(i)) => {
                 self.host.touch(i).catching_up.set_target_index(chunk.index);
                 self.host.replicas[i].handle_snapshot_chunk(
                     &mut self.host.core,
@@ -128,20 +128,20 @@ impl Reactor {
                     now,
                 );
             }
-            (Some(Incoming::SnapshotAck(ack)), Some(i)) => {
+            (Some(IncomingMessage::SnapshotAck(ack)), Some(i)) => {
                 self.host.touch(i);
                 self.host.replicas[i].handle_snapshot_ack(&mut self.host.core, from.node, ack, now);
             }
-            (Some(Incoming::StateHash(HashMessage::Wants)), Some(i)) => {
+            (Some(IncomingMessage::StateHash(HashMessage::Wants)), Some(i)) => {
                 self.host.replicas[i].handle_state_request(&mut self.host.core, from.node, now);
                 self.host.touch(i);
             }
-            (Some(Incoming::StateHash(message)), Some(i)) => {
+            (Some(IncomingMessage::StateHash(message)), Some(i)) => {
                 let core = &mut self.host.core;
                 self.host.replicas[i].handle_state_message(core, now, from.node, term, message);
                 self.host.touch(i);
             }
-            (Some(Incoming::MemoryControl(message)), Some(i)) => {
+            (Some(IncomingMessage::MemoryControl(message)), Some(i)) => {
                 deliver_memory_message(&mut self.host, now, i, from.node, term, message);
             }
             (Some(_), _) => {}
@@ -149,7 +149,6 @@ impl Reactor {
         }
     }
 
-    /// Dispatches a message from another core of this node.
     pub(super) fn handle_core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
         match message {
             CoreMessage::Request { connection, frame } => {
@@ -172,7 +171,9 @@ impl Reactor {
             CoreMessage::MemoryControl(body) => {
                 self.host.core.handle_memory_message(now, from, &body)
             }
-            CoreMessage::UserSync(update) => self.users.update(&mut self.host.core, from, *update),
+            CoreMessage::UserSync(update) => {
+                self.users.handle_update(&mut self.host.core, from, *update)
+            }
             CoreMessage::PubSub(packet) => {
                 self.host.core.broker.handle_core_packet(now, from, *packet)
             }
@@ -192,16 +193,16 @@ impl Reactor {
     }
 
     /// Carries out an operation of this node's administrator, or forwards it to the group's leader.
-    pub(super) fn administer(
+    pub(super) fn run_group_operation(
         &mut self,
         now: Time,
         ticket: u64,
         group: GroupId,
         operation: &GroupOperation,
     ) {
-        let leads = self.host.position(group).is_some_and(|i| self.host.replicas[i].is_leader());
+        let leads = self.host.index_of(group).is_some_and(|i| self.host.replicas[i].is_leader());
         let answer = if leads {
-            execute(&mut self.host, &mut self.movement, now, group, operation)
+            execute_operation(&mut self.host, &mut self.movement, now, group, operation)
         } else {
             let is_read_only = *operation == GroupOperation::Members {};
             let question = LeaderRequest { ticket, group, kind: Kind::Group, is_read_only };
@@ -228,8 +229,10 @@ impl Reactor {
             return self.ask_master(now, Caller::Node(from, request), asked);
         }
         let answer = match serde_json::from_slice(body) {
-            Ok(operation) => execute(&mut self.host, &mut self.movement, now, group, &operation),
-            Err(error) => Err(refusal(GroupReason::Invalid, error.to_string())),
+            Ok(operation) => {
+                execute_operation(&mut self.host, &mut self.movement, now, group, &operation)
+            }
+            Err(error) => Err(refusal(GroupError::Invalid, error.to_string())),
         };
         self.administration.answer_group(
             &mut self.host.core,
@@ -259,11 +262,11 @@ impl Reactor {
         &mut self,
         now: Time,
         group: GroupId,
-        origin: Option<Origin>,
+        origin: Option<MessageOrigin>,
         frame: &[u8],
     ) -> usize {
         let Some(frame) = frame::scan_trusted(frame) else { return 0 };
-        match (parse_message(&frame), self.host.position(group)) {
+        match (parse_message(&frame), self.host.index_of(group)) {
             (Ok(Some(Message::LinkBroken { node, unreachable })), Some(i)) => {
                 self.host.replicas[i].leadership.broken_links.record_report(node, unreachable, now);
             }

@@ -28,12 +28,12 @@ use crate::input::Input;
 use crate::leadership::Handovers;
 use crate::master::Placement;
 use crate::master::supervising::supervise_new_cluster;
-use crate::master::versions::{cap_version, review_version_trust};
+use crate::master::versions::{cap_version, update_version_trust};
 use crate::members::MembershipChecks;
 use crate::members::presence::handle_snapshots_removed;
 use crate::members::whereabouts::query_if_leaderless;
-use crate::memory::evicting::evict;
-use crate::memory::turn::{finish_memory_turn, review_memory, update_replica_memory};
+use crate::memory::evicting::evict_if_needed;
+use crate::memory::turn::{finish_memory_turn, resume_memory_waiters, update_replica_memory};
 use crate::merging::turn::{forward_to_lanes, merge_lanes, next_timestamp, schedule_merge};
 use crate::messages::master::MasterRequest;
 use crate::movement::Movement;
@@ -54,16 +54,16 @@ use crate::users::state::Users;
 /// One core's replicas, log, sessions and routing, as one deterministic state machine.
 pub struct Reactor {
     pub(crate) host: Host,
-    turns: u64,
+    turn_count: u64,
 
     // The remaining fields hold the state of the reactor's subsystems.
-    changes: Invalidations,
+    invalidations: Invalidations,
     administration: Administration,
     first_start: FirstStart,
     handovers: Handovers,
     members: MembershipChecks,
-    alarms: ClockTimers,
-    comparisons: HashCheckSchedule,
+    clock_timers: ClockTimers,
+    hash_checks: HashCheckSchedule,
     backups: Backups,
     images: CowImageLimiter,
     movement: Movement,
@@ -97,7 +97,7 @@ impl Reactor {
             Input::SnapshotFailed { snapshot } => snapshot_failed(&mut self.host, now, snapshot),
             Input::SnapshotsRemoved { group } => handle_snapshots_removed(&mut self.host, group),
             Input::AdminGroup { ticket, group, operation } => {
-                self.administer(now, ticket, group, &operation);
+                self.run_group_operation(now, ticket, group, &operation);
             }
             Input::Placement { ticket, operation } => {
                 let request = MasterRequest::Govern { author: None, operation };
@@ -118,7 +118,9 @@ impl Reactor {
             Input::NodeDown { node } => self.node_down(now, node),
             Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
             Input::HandOverLeadership => self.handovers.hand_over_all(&mut self.host, now),
-            Input::TrackChanges { enabled } => self.changes.set_enabled(&mut self.host, enabled),
+            Input::TrackChanges { enabled } => {
+                self.invalidations.set_enabled(&mut self.host, enabled)
+            }
             Input::ClientsPaused { until } => pause_key_removal(&mut self.host, now, until),
             Input::PubSub(message) => {
                 let (broker, nodes) = self.host.core.broker_and_nodes();
@@ -128,16 +130,18 @@ impl Reactor {
             Input::LeaderZone { nodes } => {
                 if *nodes != *self.host.core.peers.leader_zone {
                     nodes.clone_into(&mut self.host.core.peers.leader_zone);
-                    self.handovers.review_soon(&self.host.core, now);
+                    self.handovers.schedule_leader_check(&self.host.core, now);
                 }
             }
-            Input::GatherSlotsAtBootstrap => self.placement.gather_slots_at_bootstrap(),
+            Input::ConcentrateSlotsAtBootstrap => self.placement.concentrate_slots_at_bootstrap(),
             Input::SuperviseAtFirstStart { auto_balance } => {
                 self.placement.enable_supervision(auto_balance);
             }
-            Input::LimitFullMesh { nodes_max: nodes } => self.host.core.peers.limit_mesh(nodes),
+            Input::LimitFullMesh { nodes_max: nodes } => {
+                self.host.core.peers.set_full_mesh_limit(nodes)
+            }
             Input::WallClockChanged { offset } => {
-                self.alarms.set_wall_offset(&mut self.host.core, now, offset);
+                self.clock_timers.set_wall_offset(&mut self.host.core, now, offset);
             }
             // Commands already accepted from a closed connection are still executed.
             Input::ClientClosed { connection } => {
@@ -149,25 +153,25 @@ impl Reactor {
 
     /// Ends an event-loop turn: proposes, replicates and applies entries, and adds the resulting I/O to `effects`.
     pub fn finish_turn(&mut self, now: Time, effects: &mut Effects) {
-        self.turns += 1;
+        self.turn_count += 1;
         self.host.core.long_calls.begin_turn();
         send_busy_notices(&mut self.host);
         self.tick(now);
         self.backups.expire_sessions(&mut self.host.core, now);
-        review_memory(&mut self.host, now);
-        evict(&mut self.host, now, self.backups.is_paused());
-        self.alarms.expire(&mut self.host, now, self.backups.is_paused());
+        resume_memory_waiters(&mut self.host, now);
+        evict_if_needed(&mut self.host, now, self.backups.is_paused());
+        self.clock_timers.expire(&mut self.host, now, self.backups.is_paused());
         self.move_slots(now);
-        self.comparisons.compare_states(&mut self.host, now);
+        self.hash_checks.compare_states(&mut self.host, now);
         self.placement.bootstrap_master(&mut self.host, now);
         self.placement.reconcile(&mut self.host, &mut self.movement, now);
         self.placement.raise_versions(&mut self.host, now);
-        self.placement.gather_initial_slots(&mut self.host, now);
+        self.placement.concentrate_initial_slots(&mut self.host, now);
         supervise_new_cluster(&mut self.host, now);
         self.placement.admit_waiting(&mut self.host, &mut self.administration, now);
-        self.placement.review_idle_groups(&mut self.host, now);
+        self.placement.check_idle_groups(&mut self.host, now);
         self.placement.supervise(&mut self.host, now);
-        self.alarms.correct_dates(&mut self.host, now);
+        self.clock_timers.correct_dates(&mut self.host, now);
         self.propose(now);
         restore_received(&mut self.host);
         self.process_replicas(now);
@@ -188,7 +192,7 @@ impl Reactor {
         self.backups.pin_images(&mut self.host);
         self.usage_tracker.measure_skipped(&self.host);
         self.images.enforce_budget(&mut self.host, &mut self.movement, &mut self.backups, now);
-        self.movement.reclaim(&mut self.host, now);
+        self.movement.reclaim_memory(&mut self.host, now);
         expire_read_copies(&mut self.host, now);
         finish_memory_turn(&mut self.host.core, now);
         evict_old_entries(&mut self.host, now);
@@ -198,9 +202,9 @@ impl Reactor {
         {
             self.map_written(now, epoch);
         }
-        review_version_trust(&mut self.host);
-        self.review_mesh(effects);
-        self.users.review(&mut self.host, &mut self.administration, now, effects);
+        update_version_trust(&mut self.host);
+        self.update_unwatched_nodes(effects);
+        self.users.sync_table(&mut self.host, &mut self.administration, now, effects);
         let core = &mut self.host.core;
         core.broker.flush_if_due(&mut core.peers, &core.map, now, effects);
         core.snapshots.send(now, &mut core.peers);
@@ -213,24 +217,24 @@ impl Reactor {
         self.administration.drain_into(effects);
         self.placement.drain_into(effects);
         core.snapshots.drain_into(effects);
-        self.changes.drain_into(effects);
+        self.invalidations.drain_into(effects);
     }
 
     /// When the next turn is needed even if nothing arrives: at once while entries wait to be
     /// applied.
     pub fn deadline(&self) -> Time {
-        if !self.host.touched.is_empty() || self.host.merges.is_due() {
+        if !self.host.touched_replicas.is_empty() || self.host.merges.is_due() {
             return Time(0);
         }
         let deadlines = [
             self.host.timers.next(),
             self.host.reads_timers.next(),
             self.host.core.deadline(),
-            self.alarms.deadline(),
+            self.clock_timers.deadline(),
             self.members.deadline(),
             self.placement.deadline(),
             self.users.deadline(),
-            self.comparisons.deadline(),
+            self.hash_checks.deadline(),
             self.movement.deadline(),
             self.backups.deadline(),
             self.host.core.memory.deadline(),
@@ -258,13 +262,13 @@ impl Reactor {
         core.retention.unloaded_replicas = (0..replicas.len()).collect();
         let versions = replicas.iter().map(|replica| replica.machine.version());
         let in_force = versions.max().unwrap_or_default();
-        core.peers.versions = Versions { knows: ClusterVersion::NEWEST, in_force };
+        core.peers.versions = Versions { newest: ClusterVersion::NEWEST, in_force };
         let seed = core.config.seed;
         let mut reactor = Self {
             host: Host::new(core, replicas),
-            alarms: ClockTimers::default(),
+            clock_timers: ClockTimers::default(),
             administration: Administration::new(seed),
-            comparisons: HashCheckSchedule::default(),
+            hash_checks: HashCheckSchedule::default(),
             movement: Movement::new(seed),
             backups: Backups::default(),
             images: CowImageLimiter::default(),
@@ -273,9 +277,9 @@ impl Reactor {
             users: Users::default(),
             members: MembershipChecks::new(now),
             handovers: Handovers::new(now),
-            changes: Invalidations::default(),
+            invalidations: Invalidations::default(),
             usage_tracker: UsageTracker::default(),
-            turns: 0,
+            turn_count: 0,
         };
         reactor.handovers.campaign_where_preferred(&mut reactor.host, now);
         Ok(reactor)
@@ -299,10 +303,10 @@ impl Reactor {
             self.host.rearm_timer(i);
         }
         for (group, to) in self.host.core.snapshots.check_transfers(now) {
-            let Some(i) = self.host.position(group) else { continue };
+            let Some(i) = self.host.index_of(group) else { continue };
             self.host.step_raft(now, i, raft::Input::SnapshotFailed { to });
         }
-        self.handovers.review_if_due(&mut self.host, now);
+        self.handovers.check_leaders_if_due(&mut self.host, now);
         self.members.reconcile(&mut self.host, &mut self.movement, now);
         self.placement.resend_map(&mut self.host, &mut self.movement, now);
         self.first_start.log_awaited_nodes(&self.host, now);
@@ -311,7 +315,7 @@ impl Reactor {
     /// Turns the queued client and control commands into entries, if the log accepts a write. Starts neither entries
     /// nor read rounds while requests are delayed for batching.
     fn propose(&mut self, now: Time) {
-        if self.host.core.batcher.advance(now) {
+        if self.host.core.batcher.update_delay(now) {
             return;
         }
         while let Some(i) = self.host.core.batcher.pop_reader() {
@@ -342,25 +346,25 @@ impl Reactor {
         }
     }
 
-    /// Processes the Raft output of each replica in `Host::touched`.
+    /// Processes the Raft output of each replica in `Host::touched_replicas`.
     fn process_replicas(&mut self, now: Time) {
         // Replicas are processed in the order in which they were scheduled, which is deterministic.
-        let mut touched = std::mem::take(&mut self.host.touched);
+        let mut touched = std::mem::take(&mut self.host.touched_replicas);
         let mut looks = false;
         // With a lease, reads need no read-index round, so they are not delayed for batching.
         let reads_wait =
             self.host.core.batcher.release_at().is_some() && self.host.core.config.lease.is_none();
         for &i in &touched {
             let replica = &mut self.host.replicas[i];
-            replica.touched = false;
+            replica.needs_processing = false;
             if !replica.is_multi_lane() && !reads_wait {
                 replica.start_read_round(&mut self.host.core, now);
             }
             replica.process_output(&mut self.host.core, now);
-            if reads_wait && replica.requests.reads.wants_round().is_some() {
+            if reads_wait && replica.requests.reads.due_round_id().is_some() {
                 self.host.core.batcher.add_reader(i);
             }
-            looks |= replica.needs_leader_review(&self.host.core);
+            looks |= replica.needs_leader_check(&self.host.core);
             if replica.raft.deadline() < replica.timer {
                 self.host.timers.remove(replica.timer, i);
                 self.host.rearm_timer(i);
@@ -369,23 +373,25 @@ impl Reactor {
             self.notify_subsystems(now, i);
         }
         if looks {
-            self.handovers.review_soon(&self.host.core, now);
+            self.handovers.schedule_leader_check(&self.host.core, now);
         }
-        assert!(self.host.touched.is_empty(), "performing touches no other replica");
+        assert!(self.host.touched_replicas.is_empty(), "performing touches no other replica");
         touched.retain(|&i| {
             let replica = &mut self.host.replicas[i];
-            replica.touched = replica.has_more_to_apply() || replica.has_more_to_answer();
-            replica.touched
+            replica.needs_processing = replica.has_more_to_apply() || replica.has_more_to_answer();
+            replica.needs_processing
         });
         // Rotate the order, so that the same replica does not always use up the per-turn limits.
         let first = touched.len().min(1);
         touched.rotate_left(first);
-        self.host.touched = touched;
+        self.host.touched_replicas = touched;
     }
 
     /// Lets each subsystem react after the replica at `i` was processed.
     fn notify_subsystems(&mut self, now: Time, i: usize) {
-        let Self { host, movement, members, alarms, placement, administration, users, .. } = self;
+        let Self {
+            host, movement, members, clock_timers, placement, administration, users, ..
+        } = self;
         host.update_usage(i);
         update_replica_memory(host, now, i);
         movement.wake_on_capacity(host, i);
@@ -393,11 +399,11 @@ impl Reactor {
         members.announce_location(host, movement, i);
         query_if_leaderless(host, now, i);
         members.update_presence(host, now, i);
-        self.comparisons.schedule(host, now, i);
+        self.hash_checks.schedule(host, now, i);
         schedule_merge(host, i);
         movement.schedule_work(host, i);
-        alarms.schedule_expiry(host, now, i);
-        alarms.schedule_date_check(host, now, i);
+        clock_timers.schedule_expiry(host, now, i);
+        clock_timers.schedule_date_check(host, now, i);
         placement.after_apply(host, movement, administration, users, now, i);
         members.watch_members(host, now, i);
         placement.schedule_upgrade(host, i);
@@ -405,8 +411,8 @@ impl Reactor {
         if replica.is_hosted() {
             host.core.peers.watch_group_peers(replica.group, &replica.raft);
         }
-        if self.changes.is_enabled() {
-            self.changes.collect(host, i);
+        if self.invalidations.is_enabled() {
+            self.invalidations.collect(host, i);
         }
     }
 }

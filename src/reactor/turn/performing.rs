@@ -50,7 +50,7 @@ impl Replica {
         self.answer_reads(core, now);
         core.outbox.answers.locality.multi_slot_calls += self.machine.take_multi_slot_calls();
         self.end_transfers_of_other_terms(core);
-        core.retention.read_back(self.group, &mut self.output);
+        core.retention.queue_entry_reads(self.group, &mut self.output);
         for request in std::mem::take(&mut self.output.snapshots) {
             self.send_snapshot(core, request.to, now);
         }
@@ -70,7 +70,7 @@ impl Replica {
         if is_spare { StagingRole::LeaderWithQuorum } else { StagingRole::Other }
     }
 
-    /// Proposes what other nodes' replicas forwarded here.
+    /// Proposes the entries that other nodes' replicas have forwarded to this one.
     fn accept_forwarded(&mut self, core: &Core, now: Time) {
         for forwarded in std::mem::take(&mut self.output.forwarded) {
             let time = self.log_time(core, now);

@@ -16,7 +16,7 @@ use crate::master::versions::imminent_version;
 use crate::members::operations::describe_members;
 use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
-use crate::state::catching_up::Replay;
+use crate::state::catching_up::ReplayProgress;
 use crate::state::clients::locality::Locality;
 use crate::state::movement::state::runs_of;
 use crate::state::skipping::{CommandId, SkippedCommands};
@@ -30,10 +30,10 @@ impl Reactor {
     /// Returns the approximate bytes of the core's states, log entries, incoming snapshots and copy-on-write images.
     pub const fn held_bytes(&self) -> u64 {
         let core = &self.host.core;
-        core.usage.state + core.usage.entries + core.usage.incoming + core.memory.image_bytes
+        core.usage.state + core.usage.entry_bytes + core.usage.incoming + core.memory.image_bytes
     }
 
-    /// The batch to which the driver raises the log's end mark (`wal::EndMark`).
+    /// Returns the last durable log batch with data, to which the driver advances `wal::EndMark`.
     pub fn durable_log_end(&self) -> BatchNumber {
         self.host.core.persistence.log().durable_data_batch()
     }
@@ -41,13 +41,13 @@ impl Reactor {
     /// Tells the reactor the volume's free bytes. While those and the memory are ample, the log may
     /// grow as large as the core's state before snapshots cut it. To be called about once a second,
     /// or never.
-    pub fn note_free_space(&mut self, free_bytes: u64) {
-        length::note_free_space(&mut self.host, free_bytes);
+    pub fn record_free_space(&mut self, free_bytes: u64) {
+        length::record_free_space(&mut self.host, free_bytes);
     }
 
     /// Reports how long this thread has recently waited for a CPU per event-loop turn. While that is long, small
     /// requests may be delayed a few milliseconds for batching. Call it a few times a second, or never.
-    pub fn note_cpu_wait(&mut self, wait: Micros) {
+    pub fn record_cpu_wait(&mut self, wait: Micros) {
         self.host.core.batcher.set_cpu_wait(wait);
     }
 
@@ -99,7 +99,7 @@ impl Reactor {
             memory_full: self.host.core.is_out_of_memory(),
             data_limit: (pressure.maxmemory, pressure.eviction_config.is_some()),
             disk_full: self.host.core.persistence.is_full(),
-            turns: self.turns,
+            turns: self.turn_count,
             commands: counters.commands,
             reads: counters.reads,
             deduplicated: counters.deduplicated,
@@ -110,10 +110,10 @@ impl Reactor {
             log_segment_waits: waits.count,
             log_segment_wait_ms: waits.total.0 / 1_000,
             log_segment_wait_max_ms: waits.longest.0 / 1_000,
-            log_reads: self.host.core.retention.reads(),
+            log_reads: self.host.core.retention.read_count(),
             log_segments: self.host.core.persistence.log().live_segments() as u64,
             log_size_bytes: self.host.core.persistence.log().live_bytes(),
-            entries_in_memory_bytes: self.host.core.usage.entries,
+            entries_in_memory_bytes: self.host.core.usage.entry_bytes,
             under_way_bytes: self.host.in_flight_bytes(),
             under_way_max: self.host.core.config.in_flight_bytes_max(),
             snapshots_frozen_bytes: self.host.core.snapshots.frozen_bytes(),
@@ -153,8 +153,8 @@ impl Reactor {
 
     /// How far the core is in applying the entries that it found in its log. The replica of a
     /// group without slots counts only while it has a leader, which it may never get.
-    pub fn replay(&self) -> Replay {
-        let mut replay = Replay::default();
+    pub fn replay_progress(&self) -> ReplayProgress {
+        let mut replay = ReplayProgress::default();
         let owners = LazyCell::new(|| self.host.core.map.owning_groups());
         let counts = |it: &Replica| {
             it.raft.leader().is_some()
@@ -168,7 +168,7 @@ impl Reactor {
     }
 
     /// The bytes that the core holds in memory. Cheap.
-    pub fn memory(&self) -> MemoryView {
+    pub fn memory_usage(&self) -> MemoryView {
         let (held, overcommit_max) =
             (self.host.core.usage, self.host.core.config.overcommit_bytes_max());
         let (state_bytes, reserved_bytes, incoming_snapshot_bytes) =
@@ -190,7 +190,7 @@ impl Reactor {
     /// The slots that groups led here are still to receive or to give up, each run with its owner by the map.
     pub fn slots_in_transit(&self) -> impl Iterator<Item = SlotRun> {
         let led = self.host.replicas.iter().filter(|replica| replica.is_leader());
-        let sets = led.flat_map(|it| [it.slots.arriving(), it.slots.leaving()]);
+        let sets = led.flat_map(|it| [it.slots.arriving_slots(), it.slots.leaving_slots()]);
         sets.flat_map(|set| {
             runs_of(set.iter().map(|&slot| (slot, self.host.core.map.group_of(slot))))
         })
@@ -198,7 +198,7 @@ impl Reactor {
 
     fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
         let here = self.host.replicas.iter().filter(|replica| replica.is_hosted());
-        let evictable = self.host.core.memory.pressure.evictable();
+        let evictable = self.host.core.memory.pressure.evictable_keys();
         let mut statuses: Vec<_> =
             here.map(|replica| replica.status(with_hash, evictable)).collect();
         for lane in statuses.iter_mut().flat_map(|status| &mut status.lanes) {
@@ -226,8 +226,8 @@ impl Reactor {
     }
 
     /// Whether the first map is about to be replaced by one that concentrates the slots in few groups. On core 0 only.
-    pub fn awaits_gathering(&self) -> bool {
-        self.placement.awaits_slot_gathering(&self.host)
+    pub fn awaits_packing(&self) -> bool {
+        self.placement.awaits_slot_concentration(&self.host)
     }
 
     /// How the commands that were executed here are distributed over slots.
@@ -236,17 +236,17 @@ impl Reactor {
     }
 
     /// Returns when a delayed log write is due. Unlike the rest of [`Self::deadline`], this needs a precise timer.
-    pub fn write_due(&self) -> Option<Time> {
+    pub fn log_write_deadline(&self) -> Option<Time> {
         self.host.core.persistence.write_due()
     }
 
     /// Returns when more followers must be asked to confirm a pending read. This needs a precise timer.
-    pub fn reads_due(&self) -> Option<Time> {
+    pub fn read_deadline(&self) -> Option<Time> {
         self.host.reads_timers.next()
     }
 
     /// Returns when the requests delayed for batching are released. This needs a precise timer.
-    pub const fn batch_due(&self) -> Option<Time> {
+    pub const fn batch_deadline(&self) -> Option<Time> {
         self.host.core.batcher.release_at()
     }
 
@@ -263,7 +263,7 @@ impl Reactor {
 
     /// The slots that `group` serves by the state of its replica here, if there is one.
     pub fn served_slots(&self, group: GroupId) -> Option<&SlotSet> {
-        self.host.position(group).map(|i| self.host.replicas[i].machine.served_slots())
+        self.host.index_of(group).map(|i| self.host.replicas[i].machine.served_slots())
     }
 
     /// Whether nothing is in flight: no log bytes, no command or read that awaits its outcome.

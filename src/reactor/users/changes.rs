@@ -11,10 +11,10 @@ use super::state::{PendingChange, Users};
 use crate::admin::{Administration, Caller};
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::admin::{GroupError, GroupRefusal, refusal};
 use crate::messages::master::PlacementView;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::clients::proposed::Pending;
+use crate::state::clients::proposed::PendingProposal;
 use crate::state::master::Decision;
 
 /// How long a change of users waits for every node that is up. After that a majority of each group
@@ -38,19 +38,19 @@ impl Users {
         let has_settings = !ClusterSettings::in_table(&table.bytes).is_empty();
         if !version.rules().has_users() || has_settings && !version.rules().has_settings() {
             return Err(refusal(
-                GroupReason::NotReady,
+                GroupError::NotReady,
                 "the shard master is still recovering".to_owned(),
             ));
         }
         if !(1..=USER_TABLE_MAX).contains(&table.bytes.len()) {
             return Err(refusal(
-                GroupReason::Invalid,
+                GroupError::Invalid,
                 format!("a table of users has 1 to {USER_TABLE_MAX} bytes"),
             ));
         }
         let order = Order::SetUsers { version: table.version, table: &table.bytes };
         let (term, index) = host.propose_control(now, i, &order)?;
-        self.proposed.push(term, index, asker);
+        self.proposed_changes.push(term, index, asker);
         Ok(())
     }
 
@@ -64,32 +64,34 @@ impl Users {
         decisions: &[Decision],
     ) {
         let (replica, held) = (&host.replicas[i], self.table.version);
-        self.needs_review |= !self.has_quorum;
+        self.needs_sync |= !self.has_quorum;
         let applied = replica.applied_index();
         if let Some(table) = replica.shard_master.users().filter(|it| it.version > held).cloned() {
-            self.adopt(&mut host.core, &table);
+            self.adopt_table(&mut host.core, &table);
         }
-        while let Some(Pending { term, index, waiter: caller }) = self.proposed.take_upto(applied) {
+        while let Some(PendingProposal { term, index, waiter: caller }) =
+            self.proposed_changes.take_upto(applied)
+        {
             match decisions
                 .iter()
                 .find(|it| (it.term, it.index) == (term, index))
                 .map(|it| &it.result)
             {
                 Some(&Ok(Some(version))) => {
-                    self.unsynced.push(PendingChange { caller, version, applied_at: now });
+                    self.unsynced_changes.push(PendingChange { caller, version, applied_at: now });
                 }
                 Some(_) => {
                     let message = "another change came first".to_owned();
                     administration.answer_placement(
                         &mut host.core,
                         caller,
-                        Err(refusal(GroupReason::UnderWay, message)),
+                        Err(refusal(GroupError::UnderWay, message)),
                     );
                 }
                 // The entry was replaced or is covered by a snapshot. Its outcome is unknown, so no answer is sent.
                 None => {}
             }
-            self.review_soon();
+            self.schedule_sync();
         }
     }
 
@@ -99,11 +101,11 @@ impl Users {
         administration: &mut Administration,
         now: Time,
     ) {
-        for change in std::mem::take(&mut self.unsynced) {
+        for change in std::mem::take(&mut self.unsynced_changes) {
             if self.is_synced(core, &change, now) || is_planted(PlantedBug::UsersAnsweredEarly) {
                 administration.answer_placement(core, change.caller, Ok(PlacementView::default()));
             } else if now < change.applied_at + PROPAGATION_TIMEOUT {
-                self.unsynced.push(change);
+                self.unsynced_changes.push(change);
             }
         }
     }
@@ -114,9 +116,10 @@ impl Users {
         &PendingChange { version, applied_at, .. }: &PendingChange,
         now: Time,
     ) -> bool {
-        let enforces = |node| self.progress(core, node).is_some_and(|it| it.applied >= version);
-        let keeps =
-            |node| self.progress(core, node).is_some_and(|it| it.applied.min(it.stored) >= version);
+        let enforces = |node| self.versions_of(core, node).is_some_and(|it| it.applied >= version);
+        let keeps = |node| {
+            self.versions_of(core, node).is_some_and(|it| it.applied.min(it.stored) >= version)
+        };
         let mut reached = core.peers.up_nodes().into_iter().chain([core.config.node]);
         (now >= applied_at + ALL_NODES_TIMEOUT || reached.all(enforces))
             && self.required_quorums(core).all(|it| is_majority(it, keeps))

@@ -17,29 +17,29 @@ pub(crate) struct Users {
     pub(super) has_quorum: bool,
     /// The version and freshness that were last put into `Effects::user_table`.
     pub(super) published_version: Option<(u64, Freshness)>,
-    /// Whether an event since the last review requires another one.
-    pub(super) needs_review: bool,
+    /// Whether the user table may need to be stored, announced or fetched.
+    pub(super) needs_sync: bool,
 
     // The following fields are used on core 0 only.
     /// The table version on disk; `stored_version <= writing_version <= table.version`.
-    pub(super) stored: u64,
+    pub(super) on_disk: u64,
     pub(super) writing_version: u64,
     /// The version that each other core enforces.
-    pub(super) cores: VecMap<CoreId, u64>,
+    pub(super) core_versions: VecMap<CoreId, u64>,
     /// The table versions of each node that has reported since it was last down.
     pub(super) node_versions: VecMap<NodeId, TableVersions>,
     /// This node's progress, as last announced to the others.
-    pub(super) announced: TableVersions,
-    /// The directory's revision at the last review.
+    pub(super) announced_versions: TableVersions,
+    /// The group directory's revision when the user table was last synchronised.
     pub(super) directory_revision: u64,
     /// When to next query the nodes that have not reported their table versions.
     pub(super) next_query_at: Option<Time>,
     /// The number of times that the queries were repeated since the last change, for backoff.
     pub(super) query_retries: u32,
     /// The changes that are in group 0's log and not applied yet.
-    pub(super) proposed: PendingProposals<Caller>,
+    pub(super) proposed_changes: PendingProposals<Caller>,
     /// Changes that were applied, and are answered once they have spread.
-    pub(super) unsynced: Vec<PendingChange>,
+    pub(super) unsynced_changes: Vec<PendingChange>,
     /// The groups that need not store a change of users before it is answered, because they serve no slots.
     pub(super) exempt_groups: BTreeSet<GroupId>,
 }
@@ -65,27 +65,27 @@ impl Users {
         self.next_query_at
     }
 
-    /// Schedules a review of the user table for the end of the event-loop turn.
-    pub(crate) const fn review_soon(&mut self) {
-        self.needs_review = true;
+    /// Schedules storing, announcing or fetching the user table at the end of the event-loop turn.
+    pub(crate) const fn schedule_sync(&mut self) {
+        self.needs_sync = true;
     }
 
     /// Whether a change of users is waiting to reach enough nodes.
     pub(crate) const fn is_propagating(&self) -> bool {
-        !self.unsynced.is_empty()
+        !self.unsynced_changes.is_empty()
     }
 
     /// Sets the groups that a change of users need not reach, because they serve no slots.
     pub(crate) fn set_exempt_groups(&mut self, groups: BTreeSet<GroupId>) {
-        self.needs_review |= self.exempt_groups != groups;
+        self.needs_sync |= self.exempt_groups != groups;
         self.exempt_groups = groups;
     }
 
     pub(crate) fn mark_stored(&mut self, version: u64) {
-        (self.stored, self.needs_review) = (self.stored.max(version), true);
+        (self.on_disk, self.needs_sync) = (self.on_disk.max(version), true);
     }
 
-    pub(super) const fn freshness(&self) -> Freshness {
+    pub(super) const fn table_freshness(&self) -> Freshness {
         match self.has_quorum {
             _ if self.highest_seen_version > self.table.version => Freshness::Outdated,
             true => Freshness::Current,
@@ -93,10 +93,10 @@ impl Users {
         }
     }
 
-    /// Returns the user table versions of this node, which has `smp` cores.
-    pub(super) fn own_progress(&self, smp: u16) -> TableVersions {
+    pub(super) fn own_versions(&self, smp: u16) -> TableVersions {
         let received = self.table.version;
-        let others = (1..smp).map(|core| self.cores.get(&CoreId(core)).copied().unwrap_or(0));
-        TableVersions { received, applied: others.fold(received, u64::min), stored: self.stored }
+        let others =
+            (1..smp).map(|core| self.core_versions.get(&CoreId(core)).copied().unwrap_or(0));
+        TableVersions { received, applied: others.fold(received, u64::min), stored: self.on_disk }
     }
 }

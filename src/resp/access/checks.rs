@@ -4,12 +4,12 @@ use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_acl::{Acl, Event, LogEntry, Login, LoginError, Policy, Reason};
+use sunstar_acl::{Acl, DenialReason, Event, LogEntry, Login, LoginError, LoginPolicy};
 use sunstar_base::{Freshness, Time};
 use sunstar_commands::{Command, Flags, Id};
 
 use super::discovery::is_discovery_command;
-use super::rights::{check, grants_of, recheck_calls};
+use super::rights::{authorize, encode_permissions, recheck_calls};
 use crate::connection::{Connection, LogArgs, OUTAGE_WAIT_MAX};
 use crate::context::{Context, touches_data};
 use crate::node::Parameter;
@@ -18,53 +18,52 @@ use crate::protocol::{Args, NO_MAJORITY, Verdict};
 const STALE_ACL: &str =
     "CLUSTERDOWN The cluster is down: this node reaches no majority, or lacks the newest users";
 
-/// The gateway's authentication and permission checks.
 #[derive(Debug)]
 pub(crate) struct AccessControl {
     /// The core's ACL state, shared with its other listeners.
-    pub(crate) guard: Rc<RefCell<Acl>>,
+    pub(crate) acl: Rc<RefCell<Acl>>,
     /// Whether this core's ACL users are current. Cached here because every command checks it.
     users_freshness: Freshness,
     /// The permissions of each restricted user, encoded for scripts, by name. Cleared when the users change.
-    grants: BTreeMap<Vec<u8>, Vec<u8>>,
+    script_permissions: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Default for AccessControl {
     fn default() -> Self {
         let users_freshness = Freshness::Current;
         Self {
-            guard: Rc::new(Acl::new(Policy::default(), users_freshness).into()),
+            acl: Rc::new(Acl::new(LoginPolicy::default(), users_freshness).into()),
             users_freshness,
-            grants: BTreeMap::new(),
+            script_permissions: BTreeMap::new(),
         }
     }
 }
 
 impl AccessControl {
-    pub(crate) fn guard(&self) -> Ref<'_, Acl> {
-        self.guard.borrow()
+    pub(crate) fn acl(&self) -> Ref<'_, Acl> {
+        self.acl.borrow()
     }
 
     pub(crate) const fn users_freshness(&self) -> Freshness {
         self.users_freshness
     }
 
-    /// Replaces the ACL state against which clients are checked.
-    pub(crate) fn set_guard(&mut self, guard: &Rc<RefCell<Acl>>) {
-        (self.guard, self.users_freshness) = (guard.clone(), guard.borrow().freshness());
-        self.grants.clear();
+    pub(crate) fn set_acl(&mut self, guard: &Rc<RefCell<Acl>>) {
+        (self.acl, self.users_freshness) = (guard.clone(), guard.borrow().users_freshness());
+        self.script_permissions.clear();
     }
 
     /// Returns the permissions to send with a connection's script; empty for an unrestricted user.
-    pub(crate) fn grants_for(&mut self, state: &Connection) -> &[u8] {
+    pub(crate) fn script_permissions_for(&mut self, state: &Connection) -> &[u8] {
         let user = state.auth.login.as_ref().expect("scripts need a login").user();
         if user.has_all_permissions() {
             return &[];
         }
-        self.grants.entry(user.name().to_vec()).or_insert_with(|| grants_of(user))
+        self.script_permissions
+            .entry(user.name().to_vec())
+            .or_insert_with(|| encode_permissions(user))
     }
 
-    /// Whether a connection's commands need no check.
     #[inline]
     pub(crate) fn needs_no_check(&self, state: &Connection) -> bool {
         self.users_freshness == Freshness::Current
@@ -91,18 +90,18 @@ impl AccessControl {
             if called.has(Flags::NO_AUTH) {
                 return Ok(());
             }
-            return Err(cx.reject_or_abort(state, called, &LoginError::Missing.to_string()));
+            return Err(cx.reject_or_abort(state, called, &LoginError::NoCredentials.to_string()));
         };
         let user = login.user();
         // Permissions may have been revoked since the commands were queued.
         let queued = state.multi.queued.as_ref().filter(|_| called.id == Id::EXEC);
-        let checked = check(user, called, &args.iter_from(0).collect::<Vec<_>>())
+        let checked = authorize(user, called, &args.iter_from(0).collect::<Vec<_>>())
             .and_then(|()| queued.map_or(Ok(()), |queued| recheck_calls(user, queued.calls())));
         let Err(refusal) = checked else { return Ok(()) };
         let (error, event) =
             (refusal.error(user), refusal.into_event(user, acl_log_context(state)));
         state.last_command = Some(called);
-        self.log_refusal(event, &state.describe(cx.now), cx.now);
+        self.log_refusal(event, &state.client_list_line(cx.now), cx.now);
         Err(cx.reject_or_abort(state, called, &error))
     }
 
@@ -116,7 +115,7 @@ impl AccessControl {
         if self.users_freshness == Freshness::Current {
             return Ok(());
         }
-        if cx.rejects_data(state.mode()) {
+        if cx.rejects_data_commands(state.mode()) {
             return cx.reject_and_close(state, called);
         }
         // Blocking commands wait longer and get another error, because workers exit on `CLUSTERDOWN`.
@@ -124,7 +123,7 @@ impl AccessControl {
         let (timeout, error) =
             if blocks { (OUTAGE_WAIT_MAX, NO_MAJORITY) } else { (cx.settings.timeout, STALE_ACL) };
         if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < timeout {
-            return Err(cx.try_later(state));
+            return Err(cx.postpone_briefly(state));
         }
         // A transaction is rejected only at `EXEC`. If `MULTI` failed, the pipelined commands could run individually.
         match called.id {
@@ -146,20 +145,20 @@ impl AccessControl {
     ) -> Result<(), Verdict> {
         let called = state.command();
         let attempt =
-            self.guard.borrow_mut().log_in((name, password), state.client.address.ip(), cx.now);
+            self.acl.borrow_mut().log_in((name, password), state.client.address.ip(), cx.now);
         match attempt {
             Ok(login) => {
                 state.auth.login = Some(login);
                 Ok(())
             }
             // A throttled login is delayed, because libraries would take any error for a wrong password.
-            Err(LoginError::Throttled) => Err(cx.try_later(state)),
+            Err(LoginError::Throttled) => Err(cx.postpone_briefly(state)),
             Err(error) => {
                 self.await_users(cx, state, called)?;
                 let object = called.name.to_ascii_uppercase().into_bytes();
                 let (context, user) = (acl_log_context(state), name.to_vec());
-                let event = Event { reason: Reason::Auth, context, object, user };
-                self.log_refusal(event, &state.describe(cx.now), cx.now);
+                let event = Event { reason: DenialReason::Auth, context, object, user };
+                self.log_refusal(event, &state.client_list_line(cx.now), cx.now);
                 Err(state.fail(&error.to_string()))
             }
         }
@@ -167,18 +166,18 @@ impl AccessControl {
 
     /// Adds an entry to `ACL LOG`. `client` is the client's line in `CLIENT LIST`.
     pub(crate) fn log_refusal(&self, event: Event, client: &str, now: Time) {
-        self.guard.borrow_mut().log.add(event, client.trim_end().to_owned(), now);
+        self.acl.borrow_mut().log.add(event, client.trim_end().to_owned(), now);
     }
 
     /// Limits this core's `ACL LOG` to `acllog-max-len` entries.
     pub(crate) fn limit_acl_log(&self, cx: &Context) {
-        self.guard.borrow_mut().log.set_limit(cx.stats.parameters.get_usize(Parameter::AclLogMax));
+        self.acl.borrow_mut().log.set_limit(cx.stats.parameters.get_usize(Parameter::AclLogMax));
     }
 
     /// This core's entries of `ACL LOG`, under IDs that no other core uses.
     pub(crate) fn acl_log_entries(&self, cx: &Context) -> Vec<LogEntry> {
         let (core, smp) = (u64::from(cx.settings.core), u64::from(cx.settings.smp));
-        self.guard()
+        self.acl()
             .log
             .entries()
             .map(|entry| LogEntry { id: entry.id * smp + core, ..entry.clone() })
@@ -190,8 +189,7 @@ fn acl_log_context(state: &Connection) -> &'static str {
     if state.multi.queued.is_some() { "multi" } else { "toplevel" }
 }
 
-/// Writes an authorized administrative command to the audit log.
-pub(crate) fn audit(state: &Connection, called: &'static Command, args: Args<'_>) {
+pub(crate) fn audit_command(state: &Connection, called: &'static Command, args: Args<'_>) {
     let is_logged = match called.id {
         Id::ACL_LOG => args.is(2, "reset"),
         Id::FLUSHALL | Id::FLUSHDB => true,

@@ -41,7 +41,7 @@ pub(super) fn is_discovery_command(
 /// Whether a client without a login may subscribe. A Sentinel channel is required, or a missing password would go
 /// unnoticed.
 fn may_subscribe(state: &Connection, args: Args<'_>, is_event: impl Fn(&[u8]) -> bool) -> bool {
-    state.subscriptions().iter().sum::<usize>() + args.len() - 1 <= SUBSCRIPTIONS_MAX
+    state.subscription_counts().iter().sum::<usize>() + args.len() - 1 <= SUBSCRIPTIONS_MAX
         && args.iter_from(1).all(|name| name.len() <= CHANNEL_NAME_MAX)
         && args.iter_from(1).any(is_event)
 }

@@ -8,7 +8,7 @@ mod discovery;
 mod native;
 mod rights;
 
-pub(crate) use checks::{AccessControl, audit};
-pub use native::{Decision, NativeClient};
+pub(crate) use checks::{AccessControl, audit_command};
+pub use native::{FrameDecision, NativeClient};
 pub use rights::acl_lookup;
-pub(crate) use rights::{check, recheck_calls};
+pub(crate) use rights::{authorize, recheck_calls};

@@ -17,11 +17,11 @@ use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
     Answer, Operation, OperationKind, Operations, Outcome, ReplyBuilder, ReplyHead, Request,
     RequestBuilder, Status, encode_close_session, encode_open_session, parse_reply, parse_request,
-    route,
+    peek_route,
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
-use super::rights::{Violation, check, check_call, grants_of};
+use super::rights::{Violation, authorize, check_call, encode_permissions};
 
 /// An authenticated native client.
 #[derive(Debug)]
@@ -36,11 +36,11 @@ pub struct NativeClient {
 
 /// The result of checking a native client's frame.
 #[derive(Debug)]
-pub enum Decision {
+pub enum FrameDecision {
     /// The frame goes to the reactor.
-    Passed,
+    Allowed,
     /// The reactor receives this rewritten frame in place of the original.
-    Replaced(AlignedBuf),
+    Rewritten(AlignedBuf),
     /// The frame is rejected with this reply.
     Refused(Vec<u8>),
 }
@@ -49,7 +49,7 @@ impl NativeClient {
     /// Creates the state of a client that `guard` has authenticated.
     pub fn new(guard: &Acl, login: Login, address: SocketAddr) -> Self {
         let cipher = (!login.is_unrestricted()).then(|| guard.session_cipher(login.user()));
-        Self { login, address, cipher, users_freshness: guard.freshness() }
+        Self { login, address, cipher, users_freshness: guard.users_freshness() }
     }
 
     /// Returns this client with updated permissions after an ACL change, or `None` if it must be disconnected.
@@ -72,22 +72,26 @@ impl NativeClient {
         guard: &mut Acl,
         frame: &Frame<'_>,
         now: Time,
-    ) -> Result<Decision, WireError> {
+    ) -> Result<FrameDecision, WireError> {
         if frame.kind == FrameKind::Backup {
             return Ok(self.check_backup(guard, &BackupRequest::parse(frame)?, now));
         }
         let request = parse_request(frame)?;
         let denials = match request {
-            Request::Map { .. } => return Ok(Decision::Passed),
+            Request::Map { .. } => return Ok(FrameDecision::Allowed),
             _ if self.users_freshness != Freshness::Current => {
-                return Ok(rejection(route(frame)?, Outcome::NotLeader, ReplyBuilder::new()));
+                return Ok(reject_frame(
+                    peek_route(frame)?,
+                    Outcome::NotLeader,
+                    ReplyBuilder::new(),
+                ));
             }
             Request::Read(batch) => self.denial_replies(guard, batch.operations(), now),
             Request::Write(batch) => self.denial_replies(guard, batch.operations(), now),
             Request::OpenSession { .. } | Request::CloseSession { .. } => None,
         };
         match denials {
-            Some(answers) => Ok(rejection(route(frame)?, Outcome::Denied, answers)),
+            Some(answers) => Ok(reject_frame(peek_route(frame)?, Outcome::Denied, answers)),
             None => self.rewrite_request(request),
         }
     }
@@ -109,17 +113,16 @@ impl NativeClient {
         replies
     }
 
-    fn check_backup(&self, guard: &mut Acl, backup: &BackupRequest, now: Time) -> Decision {
+    fn check_backup(&self, guard: &mut Acl, backup: &BackupRequest, now: Time) -> FrameDecision {
         let outcome = if self.users_freshness != Freshness::Current {
             Outcome::NotLeader
-        } else if self.login.user().permits(CommandRequest::administration(), Some(KeyAccess::READ))
-        {
-            return Decision::Passed;
+        } else if self.login.user().permits(CommandRequest::for_admin(), Some(KeyAccess::READ)) {
+            return FrameDecision::Allowed;
         } else {
-            self.log_denial(guard, Violation::command(b"backup"), now);
+            self.log_denial(guard, Violation::denied_command(b"backup"), now);
             Outcome::Denied
         };
-        rejection((backup.request, backup.group), outcome, ReplyBuilder::new())
+        reject_frame((backup.request, backup.group), outcome, ReplyBuilder::new())
     }
 
     fn log_denial(&self, guard: &mut Acl, refusal: Violation, now: Time) {
@@ -148,8 +151,8 @@ impl NativeClient {
     }
 
     /// Rewrites a restricted user's request: decrypts its session ID and sets the owner of its calls.
-    fn rewrite_request(&self, request: Request<'_>) -> Result<Decision, WireError> {
-        let Some(cipher) = &self.cipher else { return Ok(Decision::Passed) };
+    fn rewrite_request(&self, request: Request<'_>) -> Result<FrameDecision, WireError> {
+        let Some(cipher) = &self.cipher else { return Ok(FrameDecision::Allowed) };
         let (mut frame, user, owner) = (Vec::new(), self.login.user(), owner_id(cipher));
         match request {
             Request::Write(batch) => {
@@ -173,23 +176,23 @@ impl NativeClient {
                 encode_open_session(request, group, &mut frame);
             }
             Request::Read(_) | Request::OpenSession { .. } | Request::Map { .. } => {
-                return Ok(Decision::Passed);
+                return Ok(FrameDecision::Allowed);
             }
         }
-        Ok(Decision::Replaced(AlignedBuf::copy_of(&frame)))
+        Ok(FrameDecision::Rewritten(AlignedBuf::copy_of(&frame)))
     }
 }
 
-fn rejection(
+fn reject_frame(
     (request, group): (u64, GroupId),
     outcome: Outcome,
     mut answers: ReplyBuilder,
-) -> Decision {
+) -> FrameDecision {
     let head =
         ReplyHead { request, group, outcome, session: SessionId(0), leader: NodeId(0), epoch: 0 };
     let mut reply = Vec::new();
     answers.encode(&head, &mut reply);
-    Decision::Refused(reply)
+    FrameDecision::Refused(reply)
 }
 
 /// Returns the owner ID of a restricted user's staged chunks. It is unique to the user, and equal on every node.
@@ -209,7 +212,7 @@ fn rebuild_request(
         if operation.kind == OperationKind::Call {
             let stage = arguments_of(operation.value).and_then(|args| Stage::read(&args));
             if let Some(Stage::Run(token, envelope)) = stage {
-                let grants = &grants_of(user);
+                let grants = &encode_permissions(user);
                 run = Some(Stage::Run(token, Envelope { grants, ..envelope }).to_call());
             }
             if !operation.expected.is_empty() {
@@ -219,7 +222,7 @@ fn rebuild_request(
         let operation = Operation { value: run.as_deref().unwrap_or(operation.value), ..operation };
         let size = operation.key.len() + operation.value.len() + operation.expected.len();
         if operation.value.len() > CALL_MAX || !builder.fits(size) {
-            return Err(WireError::TooMany { what: "commands", count, max: builder.len() });
+            return Err(WireError::TooManyItems { what: "commands", count, max: builder.len() });
         }
         builder.push(&operation);
     }
@@ -229,11 +232,11 @@ fn rebuild_request(
 fn check_operation(user: &User, owner: Owner, operation: &Operation<'_>) -> Result<(), Violation> {
     let args = (operation.kind == OperationKind::Call).then(|| arguments_of(operation.value));
     let Some(args) = args.flatten() else {
-        return check_native(user, operation.kind.number(), operation.key);
+        return check_native_command(user, operation.kind.number(), operation.key);
     };
     if let Some(stage) = Stage::read(&args) {
         let is_own = stage.token().is_none_or(|token| token.starts_with(&owner));
-        return if is_own { Ok(()) } else { Err(Violation::command(args[0])) };
+        return if is_own { Ok(()) } else { Err(Violation::denied_command(args[0])) };
     }
     // Joining or leaving a lock queue needs no permission, because any command may have to wait for a lock.
     if let Some(envelope::Envelope::Locks(LockCall::QueueCommands(..) | LockCall::LeaveQueue(_))) =
@@ -242,13 +245,13 @@ fn check_operation(user: &User, owner: Owner, operation: &Operation<'_>) -> Resu
         return Ok(());
     }
     match operations_of(&args) {
-        Some(all) => all.iter().try_for_each(|it| check_native(user, it.kind, it.key)),
+        Some(all) => all.iter().try_for_each(|it| check_native_command(user, it.kind, it.key)),
         None => check_call(user, &args),
     }
 }
 
-fn check_native(user: &User, kind: u8, key: &[u8]) -> Result<(), Violation> {
+fn check_native_command(user: &User, kind: u8, key: &[u8]) -> Result<(), Violation> {
     let (command, args, count) =
-        command_of_operation(kind, key).ok_or_else(|| Violation::command(b"(unknown)"))?;
-    check(user, command, &args[..count])
+        command_of_operation(kind, key).ok_or_else(|| Violation::denied_command(b"(unknown)"))?;
+    authorize(user, command, &args[..count])
 }

@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 
-use sunstar_acl::{CommandRequest, Event, Reason, User};
+use sunstar_acl::{CommandRequest, DenialReason, Event, User};
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::unscoped;
 use sunstar_commands::grants::Grants;
@@ -10,7 +10,7 @@ use sunstar_commands::rights::{Denial, Need, sort_pattern_error};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::envelope::Envelope;
 
-use crate::protocol::INNER_INDEX;
+use crate::protocol::ONCE_INNER_INDEX;
 
 /// Commands of Redis 7.2 that rules may name although they are not served, so that existing rules can be kept.
 const UNSUPPORTED_COMMANDS: &str = "\
@@ -25,7 +25,7 @@ const CHECK_TOO_SLOW: &str = "The user's patterns take too long to compare with 
 /// A command that a user may not run.
 #[derive(Debug)]
 pub(crate) struct Violation {
-    reason: Reason,
+    reason: DenialReason,
     /// The name of the command, key or channel that was denied.
     object: Vec<u8>,
     /// No rule denies the command: the check took too long, and was given up.
@@ -34,7 +34,7 @@ pub(crate) struct Violation {
     pattern_error: Option<String>,
 }
 
-/// The commands that rules may name: a [`sunstar_acl::Catalogue`].
+/// Looks up a command name in an ACL rule. Returns whether it has subcommands, or `None` if it is unknown.
 pub fn acl_lookup(name: &[u8]) -> Option<bool> {
     if let Some(called) = Command::by_full_name(name) {
         return Some(called.is_container());
@@ -45,7 +45,7 @@ pub fn acl_lookup(name: &[u8]) -> Option<bool> {
 }
 
 /// Checks a command and, for `ONCE`, the command inside.
-pub(crate) fn check(
+pub(crate) fn authorize(
     user: &User,
     called: &'static Command,
     args: &[&[u8]],
@@ -54,17 +54,17 @@ pub(crate) fn check(
         return Ok(());
     }
     let demand =
-        CommandRequest { first_argument: args.get(1).copied(), ..CommandRequest::named(called) };
+        CommandRequest { first_argument: args.get(1).copied(), ..CommandRequest::by_name(called) };
     let (needs, is_pattern) =
         (called.permissions(args), |need: &Need<'_>| matches!(need, Need::AllKeys(_)));
     // The patterns of `SORT` may be granted by another selector than its keys.
-    user.check(demand, &needs.clone().filter(|need| !is_pattern(need)))
+    user.authorize(demand, &needs.clone().filter(|need| !is_pattern(need)))
         .and_then(|()| match needs.clone().find(is_pattern) {
-            Some(pattern) => user.check(demand, &[pattern].into_iter()),
+            Some(pattern) => user.authorize(demand, &[pattern].into_iter()),
             None => Ok(()),
         })
         .map_err(|denial| match denial {
-            Denial::Command => Violation::command(called.name.as_bytes()),
+            Denial::Command => Violation::denied_command(called.name.as_bytes()),
             Denial::Unmet(_, need @ Need::AllKeys(pattern)) => Violation {
                 pattern_error: Some(sort_pattern_error(args, pattern)),
                 ..Violation::from_unmet_need(need)
@@ -74,21 +74,21 @@ pub(crate) fn check(
                 Violation { is_check_too_slow: true, ..Violation::from_unmet_need(need) }
             }
         })?;
-    match args.get(INNER_INDEX..) {
-        // `SWAPDB` has arguments but no keys, so `check_inner` would not accept it as a call.
+    match args.get(ONCE_INNER_INDEX..) {
+        // `SWAPDB` has arguments but no keys, so `check_nested_call` would not accept it as a call.
         Some(inner @ [name, ..])
             if called.id == Id::ONCE && Id::SWAPDB.command().is_named(name) =>
         {
-            check(user, Id::SWAPDB.command(), inner)
+            authorize(user, Id::SWAPDB.command(), inner)
         }
-        Some(inner @ [_, ..]) if called.id == Id::ONCE => check_inner(user, inner),
+        Some(inner @ [_, ..]) if called.id == Id::ONCE => check_nested_call(user, inner),
         _ => Ok(()),
     }
 }
 
 /// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is rejected.
 pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
-    if let Some(Envelope::Block { call: call @ &[name, ..], .. }) = Envelope::read(args)
+    if let Some(Envelope::BlockingWait { call: call @ &[name, ..], .. }) = Envelope::read(args)
         && name != b"BLOCK"
     {
         return check_call(user, call);
@@ -96,12 +96,12 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
     let called = match Command::from_call(args) {
         Some(call) if call.id == Id::CALL_EXEC => return check_transaction(user, args),
         Some(call) if call.id == Id::CALL_UNWATCH => return check_watched_keys(user, &args[1..]),
-        Some(&Command { stands_for: Some(id), .. }) => return check(user, id.command(), args),
+        Some(&Command { stands_for: Some(id), .. }) => return authorize(user, id.command(), args),
         Some(call) if call.id.is_keyed() => Some(call),
         _ => Command::from_args(args),
     };
     let called = called.filter(|it| !it.keys.is_empty() || it.publishes() || args.len() <= 2);
-    check(user, called.ok_or_else(|| Violation::command(args[0]))?, args)
+    authorize(user, called.ok_or_else(|| Violation::denied_command(args[0]))?, args)
 }
 
 /// Rechecks the user's permissions for calls that the gateway built earlier, which may have a database prefix.
@@ -109,15 +109,16 @@ pub(crate) fn recheck_calls<'a>(
     user: &User,
     calls: impl IntoIterator<Item = Vec<&'a [u8]>>,
 ) -> Result<(), Violation> {
-    let present = LazyCell::new(|| grants_of(user));
+    let present = LazyCell::new(|| encode_permissions(user));
     calls.into_iter().try_for_each(|args| {
         let args = unscoped(&args);
-        match Command::by_call(args[0]).map(|it| it.id) {
+        match Command::by_name(args[0]).map(|it| it.id) {
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) if args[2] == *present => Ok(()),
-            Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(Violation::command(b"eval")),
+            Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(Violation::denied_command(b"eval")),
             Some(Id::CALL_KEYSPACE) => {
-                let called = Command::named(args[1]).ok_or_else(|| Violation::command(args[1]))?;
-                check(user, called, &args[1..])
+                let called =
+                    Command::named(args[1]).ok_or_else(|| Violation::denied_command(args[1]))?;
+                authorize(user, called, &args[1..])
             }
             _ => check_call(user, args),
         }
@@ -125,7 +126,7 @@ pub(crate) fn recheck_calls<'a>(
 }
 
 /// Encodes a user's permissions for a script; empty for an unrestricted user.
-pub(super) fn grants_of(user: &User) -> Vec<u8> {
+pub(super) fn encode_permissions(user: &User) -> Vec<u8> {
     if user.has_all_permissions() {
         return Vec::new();
     }
@@ -136,7 +137,7 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
         for command in
             Command::all_with_subcommands().filter(|it| !it.is_subcommand() || !it.keys.is_empty())
         {
-            let names = if selector.permits(CommandRequest::named(command)) {
+            let names = if selector.permits(CommandRequest::by_name(command)) {
                 &mut allowed
             } else {
                 &mut denied
@@ -155,42 +156,47 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
 
 /// Checks the call of a transaction: `EXEC count (key sign)* call*`.
 fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
-    check(user, Id::EXEC.command(), &args[..1])?;
+    authorize(user, Id::EXEC.command(), &args[..1])?;
     let count = args.get(1).and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());
     let parts = count.and_then(|count| args[2..].split_at_checked(count.checked_mul(2)?));
-    let malformed = || Violation::command(b"exec");
+    let malformed = || Violation::denied_command(b"exec");
     let (watched, calls) = parts.ok_or_else(malformed)?;
     check_watched_keys(user, watched)?;
-    calls.iter().try_for_each(|call| check_inner(user, &arguments_of(call).ok_or_else(malformed)?))
+    calls
+        .iter()
+        .try_for_each(|call| check_nested_call(user, &arguments_of(call).ok_or_else(malformed)?))
 }
 
 fn check_watched_keys(user: &User, pairs: &[&[u8]]) -> Result<(), Violation> {
-    pairs.iter().step_by(2).try_for_each(|key| check(user, Id::WATCH.command(), &[b"WATCH", key]))
+    pairs
+        .iter()
+        .step_by(2)
+        .try_for_each(|key| authorize(user, Id::WATCH.command(), &[b"WATCH", key]))
 }
 
 /// Checks a call inside `EXEC` or `ONCE`. Commands that hold others do not nest, which bounds the recursion.
-fn check_inner(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
+fn check_nested_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
     if args[0].eq_ignore_ascii_case(b"BLOCK")
         || [Id::EXEC, Id::ONCE].iter().any(|id| id.command().is_named(args[0]))
     {
-        return Err(Violation::command(args[0]));
+        return Err(Violation::denied_command(args[0]));
     }
     check_call(user, args)
 }
 
 impl Violation {
-    pub(super) fn command(name: &[u8]) -> Self {
-        Self::new(Reason::Command, &name.to_ascii_lowercase())
+    pub(super) fn denied_command(name: &[u8]) -> Self {
+        Self::new(DenialReason::Command, &name.to_ascii_lowercase())
     }
 
     fn from_unmet_need(need: Need<'_>) -> Self {
         match need {
-            Need::Key(key, _) | Need::AllKeys(key) => Self::new(Reason::Key, key),
-            Need::Channel(name) | Need::Channels(name) => Self::new(Reason::Channel, name),
+            Need::Key(key, _) | Need::AllKeys(key) => Self::new(DenialReason::Key, key),
+            Need::Channel(name) | Need::Channels(name) => Self::new(DenialReason::Channel, name),
         }
     }
 
-    fn new(reason: Reason, object: &[u8]) -> Self {
+    fn new(reason: DenialReason, object: &[u8]) -> Self {
         Self { reason, object: object.to_vec(), is_check_too_slow: false, pattern_error: None }
     }
 
@@ -200,7 +206,7 @@ impl Violation {
             return CHECK_TOO_SLOW.to_owned();
         }
         let [name, object] = [user.name(), &self.object].map(String::from_utf8_lossy);
-        let verb = if self.reason == Reason::Command { "run" } else { "access" };
+        let verb = if self.reason == DenialReason::Command { "run" } else { "access" };
         let noun = self.reason.name();
         format!("User {name} has no permissions to {verb} the '{object}' {noun}")
     }
@@ -209,7 +215,7 @@ impl Violation {
     pub(super) fn error(&self, user: &User) -> String {
         match self.reason {
             _ if let Some(error) = &self.pattern_error => error.clone(),
-            Reason::Key | Reason::Channel if !self.is_check_too_slow => {
+            DenialReason::Key | DenialReason::Channel if !self.is_check_too_slow => {
                 format!("NOPERM No permissions to access a {}", self.reason.name())
             }
             _ => format!("NOPERM {}", self.explanation(user)),

@@ -9,7 +9,7 @@ use sunstar_base::{ConnectionId, Micros};
 use super::state::PopDelivery;
 use crate::connection::{Connection, LongReply, Pending, PopReply, SHORT_REPLY_BYTES_MAX};
 use crate::context::{Context, Output};
-use crate::protocol::{Shared, write_encoded};
+use crate::protocol::{SharedBytes, write_encoded};
 
 /// How long a TCP reset may take to arrive from a disconnected client.
 const TCP_RESET_WAIT: Micros = Micros::from_millis(100);
@@ -27,28 +27,30 @@ impl PopDelivery {
             state.blocking.is_probed = true;
             state.replies.out.push(b'*');
             cx.outbox.to_flush.push(state.id);
-            return self.probes.push_back((cx.now + TCP_RESET_WAIT, popped, pending));
+            return self.half_close_probes.push_back((cx.now + TCP_RESET_WAIT, popped, pending));
         }
         deliver_popped(cx, state, popped, pending, 0);
     }
 
     /// Sends the rest of each reply whose first byte was sent as a probe `TCP_RESET_WAIT` ago.
     pub(crate) fn finish_probed_replies(&mut self, cx: &mut Context) {
-        while let Some((_, popped, pending)) = self.probes.pop_front_if(|it| it.0 <= cx.now) {
+        while let Some((_, popped, pending)) =
+            self.half_close_probes.pop_front_if(|it| it.0 <= cx.now)
+        {
             let mut state =
                 cx.connections.take_out(pending.connection).expect("it has a command in flight");
             deliver_popped(cx, &mut state, popped, pending, 1);
             cx.connections.put_back(state);
-            cx.resume(pending.connection);
+            cx.resume_connection(pending.connection);
         }
     }
 
     /// Pushes back the popped elements that were not written to a closed connection, last first.
     pub(crate) fn restore_unwritten(&mut self, cx: &mut Context, connection: ConnectionId) {
-        let probe = self.probes.iter().position(|it| it.2.connection == connection);
+        let probe = self.half_close_probes.iter().position(|it| it.2.connection == connection);
         let Some(state) = cx.connections.get_mut(connection) else { return };
-        let mut undelivered = std::mem::take(&mut state.blocking.undelivered);
-        if let Some((_, popped, pending)) = probe.and_then(|at| self.probes.remove(at)) {
+        let mut undelivered = std::mem::take(&mut state.blocking.undelivered_pops);
+        if let Some((_, popped, pending)) = probe.and_then(|at| self.half_close_probes.remove(at)) {
             state.complete(pending.index, true, |_| {});
             undelivered.push_back((popped, pending));
         }
@@ -76,15 +78,15 @@ fn deliver_popped(
         state.replies.out.drain(start..start + sent);
     }
     let bytes = std::mem::take(&mut state.replies.out);
-    if state.replies.chunked.is_empty() {
+    if state.replies.chunked_output.is_empty() {
         cx.stats.statistics.bytes_out += bytes.len() as u64;
         cx.stats.statistics.socket_writes += 1;
         cx.outbox.emit(Output::SendAndConfirm { connection: state.id, bytes });
     } else {
-        state.replies.chunked.push_bytes(Shared::charged(bytes, &cx.budget));
-        state.replies.chunked.request_write_notice();
+        state.replies.chunked_output.push_bytes(SharedBytes::with_budget(bytes, &cx.budget));
+        state.replies.chunked_output.request_write_notice();
     }
-    state.blocking.undelivered.push_back((popped, pending));
+    state.blocking.undelivered_pops.push_back((popped, pending));
 }
 
 /// Lets the group forget a reply that has reached its client.

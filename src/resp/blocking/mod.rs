@@ -8,4 +8,6 @@ mod waits;
 pub(crate) use handover::release_wait_record;
 pub(crate) use returns::PUSH_BACK_TIMEOUT;
 pub(crate) use state::PopDelivery;
-pub(crate) use waits::{block, join, new_wait, new_wait_id, unblock, unblock_clients};
+pub(crate) use waits::{
+    new_wait, new_wait_id, submit_blocking, unblock, unblock_clients, wait_in_key_queue,
+};

@@ -14,7 +14,7 @@ use sunstar_base::backoff::Backoff;
 use sunstar_base::call::call_of;
 
 use super::state::{NextAction, PopDelivery, PushBack, ReturnStep};
-use crate::connection::{Pending, PopReply, Progress};
+use crate::connection::{Pending, PopReply, WaitStep};
 use crate::context::Context;
 use crate::protocol::Rope;
 
@@ -39,18 +39,18 @@ impl PopDelivery {
         cx: &mut Context,
         ticket: usize,
         mut it: PushBack,
-        progress: Progress,
+        progress: WaitStep,
     ) {
-        cx.calls.core.hurry(ticket as u64, false);
+        cx.calls.client.hurry(ticket as u64, false);
         match it.advance(progress) {
-            NextAction::Step => self.submit_push_back(cx, it),
+            NextAction::SendStep => self.submit_push_back(cx, it),
             NextAction::Retry if cx.now.since(it.started_at) < PUSH_BACK_TIMEOUT => {
                 let due = cx.now + RETRY_BACKOFF.after_failing(cx.now.since(it.started_at));
                 self.retries.insert(self.retries.partition_point(|(at, _)| *at <= due), (due, it));
             }
             NextAction::Done => {}
             NextAction::Retry | NextAction::Failed => tracing::warn!(
-                slot = %it.popped.wait.slot,
+                slot = %it.reply.wait.slot,
                 "an element that was popped for a client that has left may be lost: its group did not take it back \
                  (docs/types.md)"
             ),
@@ -65,8 +65,8 @@ impl PopDelivery {
     }
 
     fn submit_push_back(&mut self, cx: &mut Context, it: PushBack) {
-        let wait = &it.popped.wait;
-        let (slot, call) = match (it.step, it.pushes.last()) {
+        let wait = &it.reply.wait;
+        let (slot, call) = match (it.step, it.calls.last()) {
             (ReturnStep::Push, Some((slot, push))) => {
                 let mut call = Rope::from(call_of(["BLOCK", "PUSH", &wait.id]));
                 call.append(push);

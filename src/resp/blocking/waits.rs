@@ -21,17 +21,17 @@ use super::handover::release_wait_record;
 use super::state::{PopDelivery, PushBack};
 use crate::connection::{
     BlockedCommand, Cancel, Connection, GroupWait, MultiWait, OUTAGE_WAIT_MAX, Pending, PopReply,
-    Progress, ReplyMode, SHORT_MAX, Shape, TIMED_OUT,
+    ReplyMode, SHORT_COMMAND_MAX, Shape, TIMED_OUT, WaitStep,
 };
 use crate::context::Context;
 use crate::plan::AccessMode;
-use crate::protocol::{Failure, Rope, STOPPING, Verdict, write_encoded};
+use crate::protocol::{Failure, Rope, SHUTDOWN_ERROR, Verdict, write_encoded};
 use crate::stats::Timing;
 use crate::tracking::Tracker;
 
 /// Submits a blocking command that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
 /// `may_part`: the gateway takes the wait over if its keys move to different groups.
-pub(crate) fn block(
+pub(crate) fn submit_blocking(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
@@ -40,15 +40,15 @@ pub(crate) fn block(
     call: &Rope,
 ) -> Verdict {
     // The command's group would answer with the same error.
-    if call.len() > SHORT_MAX {
+    if call.len() > SHORT_COMMAND_MAX {
         return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
     }
     let wait = new_wait(cx, state, slot, call);
     begin_wait(cx, state, command, wait, may_part, None)
 }
 
-/// Like [`block`], but queues a client that waits on several groups on one of its keys. `call` pops from that key.
-pub(crate) fn join(
+/// Like [`submit_blocking`], but queues a client that waits on several groups on one of its keys. `call` pops from that key.
+pub(crate) fn wait_in_key_queue(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
@@ -68,31 +68,31 @@ fn begin_wait(
     command: &'static Command,
     wait: GroupWait,
     may_split: bool,
-    rank: Option<Vec<u8>>,
+    queue_rank: Option<Vec<u8>>,
 ) -> Verdict {
     let cancel = cx.is_stopping.then_some(Cancel::Stopping);
     let mut blocked = BlockedCommand {
         wait,
-        ticket: 0,
+        step_ticket: 0,
         has_waited: false,
         oom_rejections: 0,
         cancel,
         may_split,
-        rank,
+        queue_rank,
     };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
     let pending = state.begin_call(command, AccessMode::Exclusive.into(), Shape::Ok, cx.now);
-    cx.put_in_flight(blocked.ticket, pending);
-    state.blocking.blocked = Some(Box::new(blocked));
+    cx.put_in_flight(blocked.step_ticket, pending);
+    state.blocking.in_group = Some(Box::new(blocked));
     Verdict::InFlight
 }
 
 /// Creates a wait for this call, with a new ID.
 pub(crate) fn new_wait(cx: &mut Context, state: &Connection, slot: Slot, call: &Rope) -> GroupWait {
     // Reuse the ID prefix of the client's cross-group wait, so that this pop may take the elements reserved for that wait.
-    let name = state.blocking.cross_group.as_ref().and_then(|it| it.identity.as_ref());
+    let name = state.blocking.cross_group.as_ref().and_then(|it| it.id_and_rank.as_ref());
     let id = match name {
         Some((name, _)) => format!("{name}/p{:x}", cx.random.u64(..)),
         None => new_wait_id(cx, state),
@@ -112,8 +112,8 @@ fn submit_step(
 ) -> Result<(), client::CommandError> {
     let (call, slot) = (blocked.next_call(), blocked.wait.slot);
     let native = client::Command::CallSlot { slot, call: &call, reads: false };
-    blocked.ticket = cx.submit(native, Some(slot))?;
-    cx.calls.core.hurry(blocked.ticket as u64, has_ended || blocked.cancel.is_some());
+    blocked.step_ticket = cx.submit(native, Some(slot))?;
+    cx.calls.client.hurry(blocked.step_ticket as u64, has_ended || blocked.cancel.is_some());
     Ok(())
 }
 
@@ -124,28 +124,28 @@ impl PopDelivery {
         cx: &mut Context,
         tracker: &mut Tracker,
         pending: Pending,
-        mut progress: Progress,
+        mut progress: WaitStep,
     ) {
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
-        let mut blocked = state.blocking.blocked.take().expect("the step is its own");
-        cx.calls.core.hurry(blocked.ticket as u64, false);
+        let mut blocked = state.blocking.in_group.take().expect("the step is its own");
+        cx.calls.client.hurry(blocked.step_ticket as u64, false);
         if blocked.record_outcome(&progress) && !(state.input.has_ended && blocked.has_waited) {
             submit_step(cx, &mut blocked, state.input.has_ended)
                 .expect("a call of this size was accepted before");
-            cx.put_in_flight(blocked.ticket, pending);
-            state.blocking.blocked = Some(blocked);
+            cx.put_in_flight(blocked.step_ticket, pending);
+            state.blocking.in_group = Some(blocked);
             // The end of the client's input is noticed only if its socket is read.
-            cx.outbox.ready.extend(state.input.is_paused.then_some(state.id));
+            cx.outbox.runnable.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);
         }
         if blocked.is_queue_join_rejected(&progress) {
-            progress = Progress::Replied { reply: TIMED_OUT.to_vec().into(), is_saved: false };
+            progress = WaitStep::Replied { reply: TIMED_OUT.to_vec().into(), is_saved: false };
         }
-        if let Progress::Replied { reply, is_saved: is_kept } = &progress
+        if let WaitStep::Replied { reply, is_saved: is_kept } = &progress
             && let Some(request) = blocked.takeover_request(reply)
         {
-            restart(&mut state, &pending, &request, blocked.has_waited);
+            restart_wait(&mut state, &pending, &request, blocked.has_waited);
             release_wait_record(
                 cx,
                 &PopReply { wait: blocked.wait, reply: reply.clone(), is_recorded: *is_kept },
@@ -154,14 +154,14 @@ impl PopDelivery {
         }
         // Time spent waiting is neither latency nor idleness.
         let is_prompt =
-            matches!(progress, Progress::Replied { is_saved: false, .. } | Progress::Rejected(_));
-        let took =
+            matches!(progress, WaitStep::Replied { is_saved: false, .. } | WaitStep::Rejected(_));
+        let elapsed =
             cx.now.since(if is_prompt && !blocked.has_waited { pending.start } else { cx.now });
         state.client.last_active = cx.now;
         self.answer_blocked(cx, &mut state, pending, *blocked, progress);
         if state.prefetch.is_none() {
-            let when = Timing { at: cx.wall_time(), took };
-            cx.stats.complete(&mut state, pending.index, pending.command, when);
+            let when = Timing { end: cx.wall_time(), elapsed };
+            cx.stats.record_completed(&mut state, pending.index, pending.command, when);
         }
         resume_connection(cx, tracker, state);
     }
@@ -194,32 +194,32 @@ impl PopDelivery {
         state: &mut Connection,
         pending: Pending,
         BlockedCommand { wait, has_waited, cancel, .. }: BlockedCommand,
-        progress: Progress,
+        progress: WaitStep,
     ) {
         let mut popped = PopReply { wait, reply: Vec::new().into(), is_recorded: true };
         let error = match (progress, cancel) {
-            (Progress::Replied { reply, is_saved }, _) => {
+            (WaitStep::Replied { reply, is_saved }, _) => {
                 (popped.reply, popped.is_recorded) = (reply, is_saved);
                 return self.reply_to_blocked(cx, state, pending, popped);
             }
-            (Progress::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
+            (WaitStep::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
                 Some(Failure::Rejected(rejection).to_string())
             }
-            (Progress::Rejected(_), _) if has_waited => {
+            (WaitStep::Rejected(_), _) if has_waited => {
                 return self.abort_wait(cx, state, pending, popped);
             }
-            (Progress::Waiting | Progress::Unknown | Progress::RecordMissing, _) => {
+            (WaitStep::Waiting | WaitStep::UnknownOutcome | WaitStep::RecordMissing, _) => {
                 return self.abort_wait(cx, state, pending, popped);
             }
             (_, Some(Cancel::Stopping) | None) => cx
-                .moved(state, popped.wait.slot, AccessMode::Write)
-                .or_else(|| Some(STOPPING.to_owned())),
+                .redirect(state, popped.wait.slot, AccessMode::Write)
+                .or_else(|| Some(SHUTDOWN_ERROR.to_owned())),
             (_, Some(cancel)) => cancel.error().map(str::to_owned),
         };
         if let Some(prefetch) = &mut state.prefetch {
             prefetch.is_answered = true;
         }
-        state.complete(pending.index, pending.silent, |writer| match error {
+        state.complete(pending.index, pending.no_reply, |writer| match error {
             Some(error) => writer.error(&error),
             None => writer.null_array(),
         });
@@ -241,8 +241,8 @@ impl PopDelivery {
         if let Some(prefetch) = &mut state.prefetch {
             prefetch.is_answered = !looks_on;
         }
-        if pending.silent || is_nothing || popped.reply.starts_with(b"-") {
-            state.complete(pending.index, pending.silent || looks_on, |it| {
+        if pending.no_reply || is_nothing || popped.reply.starts_with(b"-") {
+            state.complete(pending.index, pending.no_reply || looks_on, |it| {
                 write_encoded(&popped.reply, it);
             });
             release_wait_record(cx, &popped);
@@ -267,10 +267,12 @@ impl PopDelivery {
     /// Ends a client's wait because its input has ended. A command that has only just begun may still find an element.
     pub(crate) fn end_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(state) = cx.connections.get(connection) else { return };
-        let Some(ticket) = state.blocking.blocked.as_ref().map(|it| it.ticket) else { return };
+        let Some(ticket) = state.blocking.in_group.as_ref().map(|it| it.step_ticket) else {
+            return;
+        };
         let awaits_element = state.awaits_element();
-        match cx.calls.core.withdraw(ticket as u64) {
-            false if !awaits_element => cx.calls.core.hurry(ticket as u64, true),
+        match cx.calls.client.withdraw(ticket as u64) {
+            false if !awaits_element => cx.calls.client.hurry(ticket as u64, true),
             is_withdrawn => self.detach_wait(cx, connection, is_withdrawn),
         }
     }
@@ -278,9 +280,9 @@ impl PopDelivery {
     /// Closes a connection without a reply to its blocking command, if it has one.
     pub(crate) fn abandon_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         if let Some(blocked) =
-            cx.connections.get(connection).and_then(|it| it.blocking.blocked.as_ref())
+            cx.connections.get(connection).and_then(|it| it.blocking.in_group.as_ref())
         {
-            let is_withdrawn = cx.calls.core.withdraw(blocked.ticket as u64);
+            let is_withdrawn = cx.calls.client.withdraw(blocked.step_ticket as u64);
             self.detach_wait(cx, connection, is_withdrawn);
         }
     }
@@ -288,32 +290,37 @@ impl PopDelivery {
     /// Detaches a wait from its closing connection, so that any popped elements are pushed back. `is_withdrawn`: no
     /// step is in flight, so the next one is sent before any later push.
     fn detach_wait(&mut self, cx: &mut Context, connection: ConnectionId, is_withdrawn: bool) {
-        let at = cx.wall_time();
+        let end = cx.wall_time();
         let state = cx.connections.get_mut(connection).expect("found by the caller");
-        let BlockedCommand { wait, ticket, has_waited, .. } =
-            *state.blocking.blocked.take().expect("it waits");
-        let pending = cx.calls.pending[ticket].expect("it has a step");
+        let BlockedCommand { wait, step_ticket, has_waited, .. } =
+            *state.blocking.in_group.take().expect("it waits");
+        let pending = cx.calls.pending[step_ticket].expect("it has a step");
         state.complete(pending.index, true, |_| {});
         state.is_closing = true;
-        cx.stats.complete(state, pending.index, pending.command, Timing { at, took: Micros(0) });
+        cx.stats.record_completed(
+            state,
+            pending.index,
+            pending.command,
+            Timing { end, elapsed: Micros(0) },
+        );
         cx.outbox.to_flush.push(connection);
         let popped =
             PopReply { wait, reply: Vec::new().into(), is_recorded: has_waited || is_withdrawn };
         if is_withdrawn {
-            cx.calls.pending[ticket] = None;
-            cx.calls.free_tickets.push(ticket);
+            cx.calls.pending[step_ticket] = None;
+            cx.calls.free_tickets.push(step_ticket);
             self.push_back(cx, popped, pending);
         } else {
             // Any popped elements are pushed back once the step in flight completes.
-            cx.calls.core.hurry(ticket as u64, true);
-            self.push_backs.insert(ticket, PushBack::new(popped, pending, cx.now));
+            cx.calls.client.hurry(step_ticket as u64, true);
+            self.push_backs.insert(step_ticket, PushBack::new(popped, pending, cx.now));
         }
     }
 
     /// Abandons the waits that an outage has kept far beyond their timeouts, or beyond the end of their clients' input.
     pub(crate) fn abandon_overdue_waits(&mut self, cx: &mut Context) {
         let is_overdue = |state: &&Connection| {
-            let Some(blocked) = &state.blocking.blocked else { return false };
+            let Some(blocked) = &state.blocking.in_group else { return false };
             let waited = cx.now.since(wait_start(cx, blocked));
             let beyond = Micros(waited.0.saturating_sub(OUTAGE_WAIT_MAX.0));
             state.input.has_ended && waited > cx.settings.timeout
@@ -336,26 +343,26 @@ impl PopDelivery {
 }
 
 /// Re-executes a blocking command whose keys have moved to different groups. It keeps its timeout.
-fn restart(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
+fn restart_wait(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
     state.complete(pending.index, true, |_| {});
     state.input.put_back(request);
     state.prefetch = Some(Box::default());
     state.blocking.cross_group =
         Some(Box::new(MultiWait { started_at: pending.start, has_waited, ..MultiWait::default() }));
-    if pending.silent && state.replies.mode == ReplyMode::On {
+    if pending.no_reply && state.replies.mode == ReplyMode::On {
         state.replies.mode = ReplyMode::Skip;
     }
 }
 
 /// Returns a connection to the table and resumes it, after its blocking command has completed.
 fn resume_connection(cx: &mut Context, tracker: &mut Tracker, state: Box<Connection>) {
-    let (connection, is_probed) = (state.id, state.burst.in_flight > 0);
+    let (connection, is_probed) = (state.id, state.batch.in_flight > 0);
     cx.connections.put_back(state);
     if is_probed {
         // The reply's first byte was already sent, so an invalidation written now would land inside the reply.
         tracker.end_tracking(cx, connection);
     }
-    cx.resume(connection);
+    cx.resume_connection(connection);
 }
 
 /// Cancels a connection's wait; returns whether it had one. An element that was popped already is still delivered.
@@ -365,17 +372,17 @@ pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, ending: Cancel
     if let Some(wait) = state.blocking.cross_group.as_mut().filter(|it| it.cancel_reason.is_none())
     {
         (wait.cancel_reason, is_unblocked) = (Some(ending), true);
-        cx.outbox.ready.push_back(connection);
+        cx.outbox.runnable.push_back(connection);
     }
-    let blocked = state.blocking.blocked.as_mut();
+    let blocked = state.blocking.in_group.as_mut();
     let Some(blocked) = blocked.filter(|it| it.cancel.is_none()) else { return is_unblocked };
     blocked.cancel = Some(ending);
-    cx.calls.core.hurry(blocked.ticket as u64, true);
+    cx.calls.client.hurry(blocked.step_ticket as u64, true);
     true
 }
 
 fn wait_start(cx: &Context, blocked: &BlockedCommand) -> Time {
-    cx.calls.pending[blocked.ticket].map_or(cx.now, |pending| pending.start)
+    cx.calls.pending[blocked.step_ticket].map_or(cx.now, |pending| pending.start)
 }
 
 /// Cancels the wait of the client with this ID, or of all; returns how many there were.

@@ -6,7 +6,7 @@ use sunstar_acl::{Edit, Selector, User};
 use sunstar_commands::{Categories, Command};
 use sunstar_wire::resp::Writer;
 
-use crate::access::check;
+use crate::access::authorize;
 use crate::connection::Connection;
 use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
@@ -30,26 +30,26 @@ pub(super) fn set_user(gateway: &mut Gateway, state: &mut Connection, args: Args
     edit_users(gateway, state, Edit::Set(args.at(2).to_vec(), rules))
 }
 
-pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+pub(super) fn del_user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     edit_users(gateway, state, Edit::Delete(args.iter_from(2).map(Vec::from).collect()))
 }
 
-pub(super) fn load(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn acl_load(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.fail(
         "ERR There is no ACL file: the cluster stores its users. Send each line as ACL SETUSER",
     )
 }
 
 pub(super) fn users(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.reply(|writer| writer.texts(gateway.access.guard().users().iter().map(User::name)))
+    state.reply(|writer| writer.texts(gateway.acl.acl().users().iter().map(User::name)))
 }
 
-pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.reply(|writer| writer.texts(gateway.access.guard().users().iter().map(User::to_line)))
+pub(super) fn acl_list(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    state.reply(|writer| writer.texts(gateway.acl.acl().users().iter().map(User::to_line)))
 }
 
 pub(super) fn get_user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    state.reply(|writer| match gateway.access.guard().users().get(args.at(2)) {
+    state.reply(|writer| match gateway.acl.acl().users().get(args.at(2)) {
         Some(user) => describe_user(user, writer),
         None => writer.null(),
     })
@@ -86,14 +86,14 @@ pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let missing = |what, at| format!("ERR {what} '{}' not found", args.text(at));
-    let (guard, tried) = (gateway.access.guard(), args.iter_from(3).collect::<Vec<_>>());
+    let (guard, tried) = (gateway.acl.acl(), args.iter_from(3).collect::<Vec<_>>());
     let user = guard.users().get(args.at(2)).ok_or_else(|| missing("User", 2))?;
     let called = Command::from_args(&tried).ok_or_else(|| missing("Command", 3))?;
     if !called.arity_ok(tried.len()) {
         return Err(wrong_arity(called.name).into());
     }
-    Ok(match check(user, called, &tried) {
-        Ok(()) => state.ok(),
+    Ok(match authorize(user, called, &tried) {
+        Ok(()) => state.reply_ok(),
         Err(refusal) => state.reply(|writer| writer.text(&refusal.explanation(user))),
     })
 }
@@ -114,7 +114,7 @@ pub(super) fn genpass(gateway: &mut Gateway, state: &mut Connection, args: Args<
 
 /// Submits an edit of the cluster's users, and replies once it has taken effect.
 pub(super) fn edit_users(gateway: &mut Gateway, state: &mut Connection, edit: Edit) -> Handled {
-    gateway.access.await_users(&mut gateway.cx, state, state.command())?;
+    gateway.acl.await_users(&mut gateway.cx, state, state.command())?;
     let counts = matches!(edit, Edit::Delete(_));
     let question = CoreQuery::EditUsers(Box::new((state.audit_identity(), edit)));
     Ok(gateway.query_all_cores(state, question, move |_, parts, writer| match &parts[0] {

@@ -6,7 +6,7 @@ use sunstar_base::decimal::read as integer;
 use crate::connection::{Connection, ReplyMode};
 use crate::context::{CoreQuery, Pause};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, SYNTAX, Verdict};
+use crate::protocol::{Args, Handled, SYNTAX_ERROR, Verdict};
 
 /// Validates and copies a client-supplied name: printable ASCII without spaces. `subject` labels it in the error.
 pub(super) fn validate_name(name: &[u8], subject: &str) -> Result<Vec<u8>, String> {
@@ -26,7 +26,7 @@ pub(super) fn get_name(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> 
 
 pub(super) fn set_name(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     state.client.name = validate_name(args.at(2), "Client names")?;
-    Ok(state.ok())
+    Ok(state.reply_ok())
 }
 
 pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -38,29 +38,28 @@ pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
         return Err(format!("ERR Unrecognized option '{}'", args.text(2)).into());
     };
     *text = validate_name(args.at(3), &args.text(2))?;
-    Ok(state.ok())
+    Ok(state.reply_ok())
 }
 
 /// `CLIENT CAPA`. As in Valkey, unknown capabilities are ignored.
 pub(super) fn capa(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.client.supports_redirect |= (2..args.len()).any(|at| args.is(at, "redirect"));
-    state.ok()
+    state.reply_ok()
 }
 
-/// Parses the `ON` or `OFF` that follows a subcommand.
 pub(super) fn parse_on_off(args: Args<'_>) -> Result<bool, &'static str> {
-    if args.is(2, "on") || args.is(2, "off") { Ok(args.is(2, "on")) } else { Err(SYNTAX) }
+    if args.is(2, "on") || args.is(2, "off") { Ok(args.is(2, "on")) } else { Err(SYNTAX_ERROR) }
 }
 
 /// `CLIENT NO-EVICT`. No client is evicted here, so the flag only shows in `CLIENT LIST`.
 pub(super) fn no_evict(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     state.modes.no_evict = parse_on_off(args)?;
-    Ok(state.ok())
+    Ok(state.reply_ok())
 }
 
 pub(super) fn no_touch(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     state.modes.no_touch = parse_on_off(args)?;
-    Ok(state.ok())
+    Ok(state.reply_ok())
 }
 
 pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -69,7 +68,7 @@ pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> 
         return Ok(Verdict::Done);
     }
     state.replies.mode = if parse_on_off(args)? { ReplyMode::On } else { ReplyMode::Off };
-    Ok(state.ok())
+    Ok(state.reply_ok())
 }
 
 pub(super) fn pause(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -79,7 +78,7 @@ pub(super) fn pause(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
     }
     let until = gateway.cx.now + parse_timeout(args.at(2))?;
-    Ok(gateway.broadcast(state, CoreQuery::Pause(Some(Pause { until, writes_only }))))
+    Ok(gateway.broadcast(state, CoreQuery::PauseClients(Some(Pause { until, writes_only }))))
 }
 
 /// Parses a timeout that is given in milliseconds.

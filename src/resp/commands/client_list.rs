@@ -14,28 +14,30 @@ use crate::protocol::{Args, Handled, Verdict};
 use crate::pubsub::Format;
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let text = state.describe(gateway.cx.now);
+    let text = state.client_list_line(gateway.cx.now);
     state.reply(|writer| writer.verbatim(&text))
 }
 
 /// `CLIENT LIST`, `KILL` and `UNBLOCK`. `UNBLOCK` does not release a client that `CLIENT PAUSE` holds back.
 pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let question = parse_query(args, state.client.id, gateway.access.guard().users())?;
+    let question = parse_query(args, state.client.id, gateway.acl.acl().users())?;
     let (format, is_wide) = match &question {
-        CoreQuery::ListClients(_) => (Format::Clients, true),
+        CoreQuery::ListClients(_) => (Format::ClientList, true),
         // A `KILL` that names no particular client stays on this node, which the operator may mean to drain.
-        CoreQuery::Kill(filter) if args.len() == 3 => (Format::Killed, filter.has_id_or_address()),
+        CoreQuery::Kill(filter) if args.len() == 3 => {
+            (Format::ClientKill, filter.has_id_or_address())
+        }
         CoreQuery::Kill(filter) => (Format::Count, filter.has_id_or_address()),
         _ => (Format::Count, true),
     };
     let cx = &gateway.cx;
     if is_wide
-        && state.mode().forwards()
+        && state.mode().proxies()
         && cx.view.map.nodes.len() > 1
         && cx.rules.lists_all_clients()
     {
         let batch = Request::Command(state.client.id, &args.to_request()).into();
-        return Ok(gateway.pubsub.query(&mut gateway.cx, state, batch, format));
+        return Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format));
     }
     Ok(gateway.query_all_cores(state, question, move |_, parts, writer| {
         let mut sum = Answer::default();
@@ -50,13 +52,13 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 
 fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, String> {
     if args.is(1, "list") {
-        return Filter::read(args, me, users).map(CoreQuery::ListClients);
+        return Filter::parse(args, me, users).map(CoreQuery::ListClients);
     }
     if args.is(1, "kill") && args.len() == 3 {
         return Ok(CoreQuery::Kill(Filter::from_address(&args.text(2))));
     }
     if args.is(1, "kill") {
-        return Filter::read(args, me, users).map(CoreQuery::Kill);
+        return Filter::parse(args, me, users).map(CoreQuery::Kill);
     }
     args.check_max_count(4)?;
     if args.len() == 4 && !args.is(3, "timeout") && !args.is(3, "error") {
@@ -68,7 +70,7 @@ fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, Stri
 
 /// Executes a forwarded `CLIENT LIST`, `KILL` or `UNBLOCK` on this core. The node of the client `asker` has authorized it.
 pub(super) fn serve_client_query(gateway: &mut Gateway, asker: u64, args: Args<'_>) -> Answer {
-    let question = parse_query(args, asker, gateway.access.guard().users()).ok();
+    let question = parse_query(args, asker, gateway.acl.acl().users()).ok();
     question.map_or_else(Answer::default, |it| handle_client_request(gateway, &it))
 }
 
@@ -79,14 +81,15 @@ pub(crate) fn handle_client_request(gateway: &mut Gateway, question: &CoreQuery)
     match question {
         CoreQuery::ListClients(filter) => {
             let meant = cx.connections.iter().filter(|it| filter.matches(it, now));
-            let lines =
-                meant.map(|it| [&it.client.id.to_be_bytes(), it.describe(now).as_bytes()].concat());
+            let lines = meant.map(|it| {
+                [&it.client.id.to_be_bytes(), it.client_list_line(now).as_bytes()].concat()
+            });
             answer.names = lines.collect();
         }
         CoreQuery::Kill(filter) => {
             let meant = cx.connections.iter().filter(|it| filter.matches(it, now));
             for client in meant.map(|it| it.id).collect::<Vec<_>>() {
-                gateway.blocking.close_client(cx, client);
+                gateway.pops.close_client(cx, client);
                 count += 1;
             }
         }

@@ -29,7 +29,7 @@ fn cluster_reply(
     state: &mut Connection,
     write: impl FnOnce(&View, &mut Writer<'_>),
 ) -> Verdict {
-    if state.mode().forwards() {
+    if state.mode().proxies() {
         return state.fail(CLUSTER_DISABLED);
     }
     state.reply(|writer| write(&gateway.cx.view, writer))
@@ -41,7 +41,7 @@ pub(super) fn asking(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
 }
 
 pub(super) fn read_only(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.modes.read_only = !state.mode().forwards();
+    state.modes.read_only = !state.mode().proxies();
     cluster_reply(gateway, state, |_, writer| writer.ok())
 }
 
@@ -84,7 +84,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 /// Inclusive slot ranges, in ascending order.
 type SlotRanges = Vec<(u16, u16)>;
 
-/// The groups that have slots, from one pass over the map.
+/// The groups that own slots, and their masters, collected in one pass over the shard map.
 #[derive(Default)]
 struct Shards {
     slot_ranges: BTreeMap<GroupId, SlotRanges>,
@@ -141,7 +141,7 @@ impl View {
 }
 
 pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !state.mode().forwards() && !gateway.cx.view.knows_all_masters() {
+    if !state.mode().proxies() && !gateway.cx.view.knows_all_masters() {
         return state.fail(INCOMPLETE_MAP);
     }
     let listener = state.client.listener.index;
@@ -165,7 +165,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 }
 
 pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !state.mode().forwards() && !gateway.cx.view.knows_all_masters() {
+    if !state.mode().proxies() && !gateway.cx.view.knows_all_masters() {
         return state.fail(INCOMPLETE_MAP);
     }
     let listener = state.client.listener.index;
@@ -227,7 +227,7 @@ pub(super) fn node_report(
     args: Args<'_>,
 ) -> Verdict {
     let (view, name) = (&gateway.cx.view, args.text(2));
-    if !state.mode().forwards() && view.map.nodes.iter().all(|node| view.node_name(node.id) != name)
+    if !state.mode().proxies() && view.map.nodes.iter().all(|node| view.node_name(node.id) != name)
     {
         return state.fail(&format!("ERR Unknown node {name}"));
     }

@@ -6,7 +6,7 @@ use sunstar_wire::resp::Writer;
 use super::synopsis::write_arguments;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, SYNTAX, Verdict, WriteFields, patterns};
+use crate::protocol::{Args, Handled, SYNTAX_ERROR, Verdict, WriteFields, patterns};
 
 /// The maximum number of names in one `COMMAND INFO` or `DOCS`; more than Redis has commands. Each short name yields
 /// kilobytes, so an unlimited reply could take gigabytes.
@@ -30,13 +30,13 @@ pub(super) fn info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> H
     let names = requested_names(args)?;
     Ok(state.reply(|writer| {
         writer.list(names, |name, writer| match Command::by_full_name(name) {
-            Some(called) => describe(called, writer),
+            Some(called) => describe_command(called, writer),
             None => writer.null_array(),
         });
     }))
 }
 
-fn describe(command: &'static Command, writer: &mut Writer<'_>) {
+fn describe_command(command: &'static Command, writer: &mut Writer<'_>) {
     writer.array(10);
     writer.text(command.name);
     writer.integer(command.arity.into());
@@ -52,7 +52,7 @@ fn describe(command: &'static Command, writer: &mut Writer<'_>) {
     if !command.is_container() {
         return writer.set(0);
     }
-    writer.list(command.subcommands(), describe);
+    writer.list(command.subcommands(), describe_command);
 }
 
 /// Returns the legacy key range that older clients use: first, last and step. Zeros if there are no keys.
@@ -64,7 +64,6 @@ fn key_range(specs: &[KeySpec]) -> [i32; 3] {
     [first, last.unwrap_or(first), specs[0].step]
 }
 
-/// Writes a command's key specifications, in the format of Redis 7.
 fn write_key_specs(specs: &[KeySpec], notes: Option<&str>, writer: &mut Writer<'_>) {
     writer.set(specs.len());
     for keys in specs {
@@ -146,7 +145,7 @@ pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> H
     } else if is_filtered_by("pattern") {
         patterns::filter_by_patterns([args.at(4)], all, |command| command.name)?
     } else {
-        return Err(SYNTAX.into());
+        return Err(SYNTAX_ERROR.into());
     };
     Ok(state.reply(|writer| writer.texts(wanted.iter().map(|it| it.name))))
 }

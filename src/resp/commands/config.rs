@@ -10,19 +10,19 @@ use sunstar_wire::pubsub::Notifications;
 use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
-use super::config_table::{Changes, Setting, names, settings, unusable_settings, value_of};
+use super::config_table::{Changes, Setting, by_name, settings, unusable_settings, value_of};
 use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::node::{Assignment, LOG_LEVELS, Listener, Parameter, Stamp};
-use crate::protocol::{Args, Handled, SYNTAX, WriteFields, patterns};
+use crate::protocol::{Args, Handled, SYNTAX_ERROR, WriteFields, patterns};
 use crate::pubsub::parse_event_classes;
 
 const VERSION_TOO_OLD: &str =
     "ERR storing a setting needs cluster version 5: finish the upgrade of all nodes";
 
 pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let found = patterns::filter_by_patterns(args.iter_from(2), names(), |(name, _)| *name)?;
+    let found = patterns::filter_by_patterns(args.iter_from(2), by_name(), |(name, _)| *name)?;
     let listener = state.client.listener;
     Ok(state.reply(|writer| {
         writer.map(found.len());
@@ -35,24 +35,24 @@ pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 /// `CONFIG SET` changes all the settings that it names, or none.
 pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     if !args.len().is_multiple_of(2) {
-        return Err(SYNTAX.into());
+        return Err(SYNTAX_ERROR.into());
     }
     let password = (2..args.len()).step_by(2).find(|&at| args.is(at, "requirepass"));
-    let is_open = gateway.access.guard().users().default_user().needs_no_password();
+    let is_open = gateway.acl.acl().users().default_user().needs_no_password();
     if password.is_some_and(|at| !is_open || !args.at(at + 1).is_empty()) {
         return set_password(gateway, state, args);
     }
     let Changes { parameters, cluster_settings } =
         parse_changes(gateway, state.client.listener, args)?;
-    let question = assignments(gateway, parameters, true);
+    let question = set_query(gateway, parameters, true);
     if !can_store(gateway) {
         set_without_storing(gateway, state, &cluster_settings, question)
     } else if password.is_some() {
-        store(gateway, state, Edit::NoPassword(cluster_settings), question)
+        store_and_broadcast(gateway, state, Edit::NoPassword(cluster_settings), question)
     } else if cluster_settings.is_empty() {
         Ok(gateway.broadcast(state, question))
     } else {
-        store(gateway, state, Edit::Configure(cluster_settings), question)
+        store_and_broadcast(gateway, state, Edit::Configure(cluster_settings), question)
     }
 }
 
@@ -62,7 +62,7 @@ fn can_store(gateway: &Gateway) -> bool {
 }
 
 /// Stores an edit in the cluster, and then broadcasts `question` to this node's cores.
-fn store(
+fn store_and_broadcast(
     gateway: &mut Gateway,
     state: &mut Connection,
     edit: Edit,
@@ -96,7 +96,7 @@ fn set_without_storing(
     Ok(verdict)
 }
 
-fn assignments(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_local: bool) -> CoreQuery {
+fn set_query(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_local: bool) -> CoreQuery {
     let stamp = new_change_stamp(gateway);
     let assign = |(parameter, value)| Assignment { parameter, value, stamp, is_local };
     CoreQuery::SetConfig(parameters.into_iter().map(assign).collect())
@@ -121,7 +121,7 @@ fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -
 fn parse_changes(gateway: &Gateway, listener: Listener, args: Args<'_>) -> Result<Changes, String> {
     let mut found = Vec::new();
     for at in (2..args.len()).step_by(2) {
-        let known = names().find(|(name, _)| args.is(at, name));
+        let known = by_name().find(|(name, _)| args.is(at, name));
         let (name, setting) = known.ok_or_else(|| {
             format!(
                 "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
@@ -157,10 +157,10 @@ pub(super) fn rewrite(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
         return Err(VERSION_TOO_OLD.into());
     }
     if cluster_settings.is_empty() {
-        return Ok(state.ok());
+        return Ok(state.reply_ok());
     }
-    let question = assignments(gateway, parameters, false);
-    store(gateway, state, Edit::Configure(cluster_settings), question)
+    let question = set_query(gateway, parameters, false);
+    store_and_broadcast(gateway, state, Edit::Configure(cluster_settings), question)
 }
 
 /// Applies this version of the cluster's settings. A stored value overrides a node-local one only if it has changed.
@@ -197,7 +197,7 @@ impl Gateway {
             LevelFilter::OFF => 4,
             _ => 3,
         };
-        self.cx.stats.parameters.preset(Parameter::LogLevel, position);
+        self.cx.stats.parameters.set_initial(Parameter::LogLevel, position);
     }
 
     /// Returns the log filter if `loglevel` was set. Tools set it as they would for Redis, so it never silences the

@@ -1,6 +1,6 @@
 //! The table of `CONFIG` settings: their scope, and how their values are parsed and formatted.
 
-use sunstar_acl::PUBSUB_DEFAULT;
+use sunstar_acl::PUBSUB_DEFAULT_SETTING;
 use sunstar_base::eviction::{Eviction, POLICIES};
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 
@@ -12,8 +12,8 @@ use super::script_kill::{BUSY_THRESHOLD, BUSY_THRESHOLD_MS};
 use super::sentinel::DEFAULT_MASTER_NAME;
 use crate::gateway::Gateway;
 use crate::node::{
-    ARGUMENT_MAX, Class, LOG_LEVELS, Listener, MASTER_NAMES_SETTING, NO_PASSWORD_SETTING,
-    Parameter, QUERY_MAX, REPLICA_ROLE_SETTING, SIZE_MIN,
+    BULK_LEN_MAX, Class, LOG_LEVELS, Listener, MASTER_NAMES_SETTING, NO_PASSWORD_SETTING,
+    Parameter, QUERY_BUFFER_MAX, REPLICA_ROLE_SETTING, SIZE_LIMIT_MIN,
 };
 use crate::pubsub::{event_letters, format_event_classes, parse_event_classes};
 
@@ -43,14 +43,12 @@ pub(super) enum SettingKind {
     KeyspaceEvents,
 }
 
-/// The values that a setting may have.
 #[derive(Clone, Copy)]
 pub(super) enum ValueType {
     /// A number between these bounds, inclusive.
     Number(i64, i64),
     /// A number of bytes between these bounds, perhaps with a unit.
     Bytes(i64, i64),
-    /// The value is `yes` or `no`.
     YesNo,
     Choice(&'static [&'static str]),
     Policy,
@@ -67,25 +65,28 @@ pub(super) struct Changes {
     pub(super) cluster_settings: ClusterSettings,
 }
 
-const NON_NEGATIVE: ValueType = Number(0, i64::MAX);
+const NON_NEGATIVE_NUMBER: ValueType = Number(0, i64::MAX);
 
 /// The settings that have an effect here, by name.
 const EFFECTIVE_SETTINGS: &[(&str, SettingKind)] = &[
-    (PUBSUB_DEFAULT, Cluster(Choice(&["allchannels", "resetchannels"]), "resetchannels")),
-    ("acllog-max-len", Node(Parameter::AclLogMax, NON_NEGATIVE)),
+    (PUBSUB_DEFAULT_SETTING, Cluster(Choice(&["allchannels", "resetchannels"]), "resetchannels")),
+    ("acllog-max-len", Node(Parameter::AclLogMax, NON_NEGATIVE_NUMBER)),
     // Every write is in the log of most replicas, durably, before it is answered.
     ("appendfsync", Fixed(|_, _| "always".to_owned())),
     ("appendonly", Fixed(|_, _| "yes".to_owned())),
     ("bind", Fixed(|_, listener| listener.ip.to_string())),
-    (BUSY_THRESHOLD, Cluster(NON_NEGATIVE, BUSY_THRESHOLD_MS)),
+    (BUSY_THRESHOLD, Cluster(NON_NEGATIVE_NUMBER, BUSY_THRESHOLD_MS)),
     ("client-output-buffer-limit", OutputLimits),
-    ("client-query-buffer-limit", Node(Parameter::QueryMax, Bytes(SIZE_MIN, QUERY_MAX))),
-    ("cluster-enabled", Fixed(|_, listener| yes_no(!listener.mode.forwards()))),
+    (
+        "client-query-buffer-limit",
+        Node(Parameter::QueryBufferMax, Bytes(SIZE_LIMIT_MIN, QUERY_BUFFER_MAX)),
+    ),
+    ("cluster-enabled", Fixed(|_, listener| yes_no(!listener.redis_mode.proxies()))),
     ("cluster-require-full-coverage", Fixed(|_, _| yes_no(false))),
     ("databases", Fixed(|_, _| sunstar_base::limits::DATABASES.to_string())),
     ("dir", Fixed(|gateway, _| gateway.cx.settings.directory.clone())),
     ("io-threads", Fixed(|gateway, _| gateway.cx.settings.smp.to_string())),
-    ("latency-monitor-threshold", Node(Parameter::LatencyMillis, NON_NEGATIVE)),
+    ("latency-monitor-threshold", Node(Parameter::LatencyMillis, NON_NEGATIVE_NUMBER)),
     ("latency-tracking", Node(Parameter::LatencyTracking, YesNo)),
     ("lfu-decay-time", Cluster(Number(0, INT_MAX), "1")),
     ("lfu-log-factor", Cluster(Number(0, INT_MAX), "10")),
@@ -98,8 +99,8 @@ const EFFECTIVE_SETTINGS: &[(&str, SettingKind)] = &[
     ("min-replicas-to-write", MinReplicas),
     (KEYSPACE_EVENTS, KeyspaceEvents),
     ("port", Fixed(|_, listener| listener.port.to_string())),
-    ("protected-mode", Fixed(|it, _| yes_no(it.access.guard().policy().protected_mode))),
-    ("proto-max-bulk-len", Node(Parameter::ArgumentBytesMax, Bytes(SIZE_MIN, ARGUMENT_MAX))),
+    ("protected-mode", Fixed(|it, _| yes_no(it.acl.acl().login_policy().protected_mode))),
+    ("proto-max-bulk-len", Node(Parameter::ArgumentBytesMax, Bytes(SIZE_LIMIT_MIN, BULK_LEN_MAX))),
     ("replicaof", Fixed(|_, _| String::new())),
     ("requirepass", Fixed(|_, _| String::new())),
     (MASTER_NAMES_SETTING, Cluster(Names, DEFAULT_MASTER_NAME)),
@@ -107,7 +108,7 @@ const EFFECTIVE_SETTINGS: &[(&str, SettingKind)] = &[
     (NO_PASSWORD_SETTING, Cluster(YesNo, "no")),
     ("slaveof", Fixed(|_, _| String::new())),
     ("slowlog-log-slower-than", Node(Parameter::SlowLogMicros, Number(-1, i64::MAX))),
-    ("slowlog-max-len", Node(Parameter::SlowCommandsMax, NON_NEGATIVE)),
+    ("slowlog-max-len", Node(Parameter::SlowCommandsMax, NON_NEGATIVE_NUMBER)),
     ("tcp-keepalive", Node(Parameter::KeepaliveSeconds, Number(0, INT_MAX))),
     ("timeout", Node(Parameter::IdleSeconds, Number(0, INT_MAX))),
 ];
@@ -122,7 +123,7 @@ const IGNORED_SETTINGS: &[(&str, SettingKind)] = &[
     ("auto-aof-rewrite-min-size", Cluster(Bytes(0, i64::MAX), "67108864")),
     ("auto-aof-rewrite-percentage", Cluster(Number(0, INT_MAX), "100")),
     ("dynamic-hz", Cluster(YesNo, "yes")),
-    ("hash-max-listpack-entries", Cluster(NON_NEGATIVE, "512")),
+    ("hash-max-listpack-entries", Cluster(NON_NEGATIVE_NUMBER, "512")),
     ("hash-max-listpack-value", Cluster(Bytes(0, i64::MAX), "64")),
     ("hll-sparse-max-bytes", Cluster(Bytes(0, i64::MAX), "3000")),
     ("hz", Cluster(Number(0, INT_MAX), "100")),
@@ -140,13 +141,13 @@ const IGNORED_SETTINGS: &[(&str, SettingKind)] = &[
     ("replica-read-only", Cluster(YesNo, "yes")),
     ("sanitize-dump-payload", Cluster(Choice(&["no", "yes", "clients"]), "yes")),
     ("save", Cluster(NumberPairs, "")),
-    ("set-max-intset-entries", Cluster(NON_NEGATIVE, "512")),
-    ("set-max-listpack-entries", Cluster(NON_NEGATIVE, "128")),
-    ("set-max-listpack-value", Cluster(NON_NEGATIVE, "64")),
+    ("set-max-intset-entries", Cluster(NON_NEGATIVE_NUMBER, "512")),
+    ("set-max-listpack-entries", Cluster(NON_NEGATIVE_NUMBER, "128")),
+    ("set-max-listpack-value", Cluster(NON_NEGATIVE_NUMBER, "64")),
     ("stop-writes-on-bgsave-error", Cluster(YesNo, "yes")),
     ("stream-node-max-bytes", Cluster(Bytes(0, i64::MAX), "4096")),
-    ("stream-node-max-entries", Cluster(NON_NEGATIVE, "100")),
-    ("zset-max-listpack-entries", Cluster(NON_NEGATIVE, "128")),
+    ("stream-node-max-entries", Cluster(NON_NEGATIVE_NUMBER, "100")),
+    ("zset-max-listpack-entries", Cluster(NON_NEGATIVE_NUMBER, "128")),
     ("zset-max-listpack-value", Cluster(Bytes(0, i64::MAX), "64")),
 ];
 
@@ -170,7 +171,7 @@ pub(super) fn settings() -> impl Iterator<Item = Setting> {
 }
 
 /// Every name that a client may use, with its setting.
-pub(super) fn names() -> impl Iterator<Item = (&'static str, Setting)> {
+pub(super) fn by_name() -> impl Iterator<Item = (&'static str, Setting)> {
     let aliases =
         ALIASES.iter().filter_map(|&(old, new)| Some((old, settings().find(|it| it.0 == new)?)));
     settings().map(|setting| (setting.0, setting)).chain(aliases)
@@ -182,7 +183,7 @@ pub(super) fn names() -> impl Iterator<Item = (&'static str, Setting)> {
 /// If `CONFIG SET` would not store it.
 pub fn checked_setting(name: &str, text: &str) -> Result<(&'static str, String), String> {
     const SPREAD_EVENTS_SETTING: Setting = &(SPREAD_EVENTS, Cluster(YesNo, "no"));
-    let mut all = names().chain([(SPREAD_EVENTS, SPREAD_EVENTS_SETTING)]);
+    let mut all = by_name().chain([(SPREAD_EVENTS, SPREAD_EVENTS_SETTING)]);
     let found = all.find(|(known, _)| known.eq_ignore_ascii_case(name));
     let (_, (name, kind)) = found.ok_or("there is no such setting")?;
     Ok((name, kind.normalize(text)?))
@@ -222,7 +223,9 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
             classes.join(" ")
         }
         Cluster(_, default) => stored.unwrap_or(default).to_owned(),
-        MaxMemory => stored.map_or_else(|| gateway.cx.settings.memory.to_string(), str::to_owned),
+        MaxMemory => {
+            stored.map_or_else(|| gateway.cx.settings.memory_max.to_string(), str::to_owned)
+        }
         // The value is capped, because groups may have shrunk since it was stored.
         MinReplicas => {
             let wanted = stored.and_then(|it| it.parse().ok()).unwrap_or(0);
@@ -288,8 +291,8 @@ impl Changes {
         let replicas = gateway.cx.view.write_quorum_followers();
         match kind {
             Fixed(_) if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
-            // Older releases would ignore these two settings.
-            _ if (*name == PUBSUB_DEFAULT || matches!(kind, MinReplicas))
+            // Older releases would ignore `acl-pubsub-default` and `min-replicas-to-write`.
+            _ if (*name == PUBSUB_DEFAULT_SETTING || matches!(kind, MinReplicas))
                 && !gateway.cx.rules.has_provisioning_settings() =>
             {
                 if kind.normalize(text)? != value_of(gateway, listener, setting) {
@@ -402,7 +405,7 @@ mod tests {
         for table in [EFFECTIVE_SETTINGS, IGNORED_SETTINGS] {
             assert!(table.is_sorted_by(|one, other| one.0 < other.0));
         }
-        assert_eq!(names().count(), settings().count() + ALIASES.len());
+        assert_eq!(by_name().count(), settings().count() + ALIASES.len());
         for (name, kind) in settings() {
             if let Cluster(form, default) = kind {
                 assert_eq!(form.normalize(default).as_deref(), Ok(*default), "{name}");

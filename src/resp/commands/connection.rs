@@ -9,9 +9,9 @@ use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
 use crate::node::{NO_PASSWORD_SETTING, REDIS_VERSION};
 use crate::node_wide::reported_master;
-use crate::protocol::{Args, Handled, SYNTAX, Verdict, WriteFields};
+use crate::protocol::{Args, Handled, SYNTAX_ERROR, Verdict, WriteFields};
 
-const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
+const NO_PASSWORD_ERROR: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
     sure your configuration is correct?";
 
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
@@ -30,13 +30,15 @@ pub(super) fn ping(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 }
 
 pub(super) fn echo(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let Some(text) = args.shared(1) else { return state.reply(|writer| writer.bulk(args.at(1))) };
+    let Some(text) = args.shared_slice(1) else {
+        return state.reply(|writer| writer.bulk(args.at(1)));
+    };
     state.replies.write_long(LongReply::bulk(text));
     Verdict::Done
 }
 
 pub(super) fn quit(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.ok();
+    state.reply_ok();
     state.is_closing = true;
     Verdict::Done
 }
@@ -47,7 +49,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     gateway.cx.unwatch(&std::mem::take(&mut state.multi.watched));
     gateway.pubsub.remove_all(state);
     state.reset();
-    if std::mem::replace(&mut state.auth.login, gateway.access.guard().anonymous()).is_some() {
+    if std::mem::replace(&mut state.auth.login, gateway.acl.acl().anonymous_login()).is_some() {
         state.auth.login_wait_start = gateway.cx.now;
     }
     state.reply(|writer| writer.simple("RESET"))
@@ -55,16 +57,16 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 
 pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let name = match args.len() {
-        2 if gateway.access.guard().users().default_user().needs_no_password() => {
-            gateway.access.await_users(&mut gateway.cx, state, state.command())?;
-            return Err(NO_PASSWORD.into());
+        2 if gateway.acl.acl().users().default_user().needs_no_password() => {
+            gateway.acl.await_users(&mut gateway.cx, state, state.command())?;
+            return Err(NO_PASSWORD_ERROR.into());
         }
         2 => DEFAULT_USER,
         3 => args.at(1),
-        _ => return Err(SYNTAX.into()),
+        _ => return Err(SYNTAX_ERROR.into()),
     };
-    gateway.access.log_in(&mut gateway.cx, state, name, args.at(args.len() - 1))?;
-    Ok(state.ok())
+    gateway.acl.log_in(&mut gateway.cx, state, name, args.at(args.len() - 1))?;
+    Ok(state.reply_ok())
 }
 
 pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -86,7 +88,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
     let name = name.map(|name| validate_name(name, "Client names")).transpose()?;
     if let Some((user, password)) = credentials {
-        gateway.access.log_in(&mut gateway.cx, state, user, password)?;
+        gateway.acl.log_in(&mut gateway.cx, state, user, password)?;
     }
     if state.auth.login.is_none() && !gateway.cx.is_setting_enabled(NO_PASSWORD_SETTING) {
         return Err(HELLO_NOAUTH.into());

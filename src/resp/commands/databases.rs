@@ -8,16 +8,16 @@ use sunstar_client::Reply;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{CrossGroupPolicy, ExecReply, Step, Steps};
-use crate::protocol::{Args, CallResult, Extent, Failure, Handled, UNREADABLE};
+use crate::protocol::{Args, BAD_REPLY, CallResult, Executed, Failure, Handled};
 use crate::routing::MultiStep;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     state.modes.database = database_of(args.at(1))?;
-    Ok(state.ok())
+    Ok(state.reply_ok())
 }
 
 /// `SWAPDB` applies to the whole cluster, even for a cluster client. If not atomic, it swaps one slot range at a time.
-pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+pub(super) fn swap_db(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     databases_to_swap(args.at(1), args.at(2))?;
     // The internal `ACROSS` wrapper makes the group reject the call unless it still owns all slots.
     let is_strict = gateway.router.policy.cross_group == CrossGroupPolicy::Refuse;
@@ -41,10 +41,11 @@ impl MultiStep for SwapDbJob {
         outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        let in_part = |failure| Failure::partial(Extent::SwappedBelowSlot(step.slot), failure);
+        let in_part =
+            |failure| Failure::partly_executed(Executed::SwappedBelowSlot(step.slot), failure);
         let reply =
             if step.slot == Slot::default() { outcome? } else { outcome.map_err(in_part)? };
-        let Some(Reply::Integer(next)) = Reply::read(&reply) else { return Err(UNREADABLE) };
+        let Some(Reply::Integer(next)) = Reply::read(&reply) else { return Err(BAD_REPLY) };
         if let Some(slot) = u16::try_from(next).ok().and_then(Slot::new) {
             steps.send(Step { slot, ..step }, self.call.clone(), false);
         }

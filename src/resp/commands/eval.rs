@@ -12,7 +12,7 @@ use std::rc::Rc;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
-use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITORED};
+use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITOR_FLAG};
 use sunstar_commands::{Command, Id};
 
 use super::function::function_by_name;
@@ -27,10 +27,8 @@ use crate::scripts::Program;
 /// A script up to this length is sent inline, because it is hardly longer than its hash.
 const INLINE_SCRIPT_BYTES_MAX: usize = 64;
 
-/// The metadata of a script call.
 pub(crate) struct Script {
-    /// Whether the script may write.
-    pub(crate) mode: AccessMode,
+    pub(crate) access_mode: AccessMode,
     /// The script's source, if the call only names it by its hash.
     pub(crate) source: Option<Rc<ScriptSource>>,
 }
@@ -38,7 +36,7 @@ pub(crate) struct Script {
 pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let command = state.command().container();
     let script = write_script_call(gateway, state, state.modes.database, command, args)?;
-    let (way, now) = (script.mode, gateway.cx.now);
+    let (way, now) = (script.access_mode, gateway.cx.now);
     if gateway.cx.postponed.pause.is_some_and(|pause| pause.blocks(way == AccessMode::Write, now)) {
         return Ok(gateway.cx.postpone(state));
     }
@@ -50,7 +48,7 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         | Traits::READS.only_if(way == AccessMode::Read)
         | Traits::KEYLESS.only_if(slots.is_empty());
     if slots.is_empty() {
-        slots.push(cx.any_slot(state.mode()));
+        slots.push(cx.keyless_call_slot(state.mode()));
     }
     let call = ScriptCall { command, source: script.source, args: args.skip(2) };
     Ok(router.run_script(cx, state, call, slots, traits))
@@ -66,7 +64,7 @@ pub(super) fn write_script_call(
     args: Args<'_>,
 ) -> Result<Script, EarlyExit> {
     let Program { source, function, flags } = resolve_program(gateway, state, command, args)?;
-    if flags.no_cluster && !state.mode().forwards() {
+    if flags.no_cluster && !state.mode().proxies() {
         return Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".into());
     }
     if command.is_read() && !flags.no_writes && (flags.has_shebang || function.is_some()) {
@@ -78,7 +76,7 @@ pub(super) fn write_script_call(
     let head: [&[u8]; _] = [
         if reads { b"RUN_RO" } else { b"RUN" },
         &words,
-        gateway.access.grants_for(state),
+        gateway.acl.script_permissions_for(state),
         function.as_deref().unwrap_or_default().as_bytes(),
         if is_named { &source.name } else { &source.text },
     ];
@@ -87,8 +85,8 @@ pub(super) fn write_script_call(
     for argument in head {
         push_argument(&mut gateway.cx.calls.buffer, argument);
     }
-    let mode = if reads { AccessMode::Read } else { AccessMode::Write };
-    Ok(Script { mode, source: is_named.then_some(source) })
+    let access_mode = if reads { AccessMode::Read } else { AccessMode::Write };
+    Ok(Script { access_mode, source: is_named.then_some(source) })
 }
 
 /// Returns the flags of a script call. Only a restricted user's client ID is included, as no other can be denied anything.
@@ -101,7 +99,7 @@ fn script_flags(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<
             is_restricted
                 .then(|| [CLIENT_ID_PREFIX, state.client.id.to_string().as_bytes()].concat()),
         );
-        words.extend(gateway.monitors.is_active().then(|| MONITORED.to_vec()));
+        words.extend(gateway.monitors.is_active().then(|| MONITOR_FLAG.to_vec()));
     }
     words.join(&b' ')
 }
@@ -120,10 +118,11 @@ pub(crate) fn write_queued_script<'a>(
         Err(EarlyExit::Wait | EarlyExit::Answered(_)) => None,
         Err(EarlyExit::Failed(failure)) => {
             let error = failure.to_string();
-            let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");
+            let (grants, source) =
+                (gateway.acl.script_permissions_for(state), b"return {err = ARGV[1]}");
             gateway.cx.calls.buffer =
                 call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);
-            Some((Script { mode: AccessMode::Read, source: None }, args.skip(args.len())))
+            Some((Script { access_mode: AccessMode::Read, source: None }, args.skip(args.len())))
         }
     }
 }

@@ -38,11 +38,11 @@ fn current_libraries(
     if state.prefetch.is_none() && !known.are_current {
         known.libraries = gateway.scripts.libraries.clone();
     }
-    let was_idle = state.burst.in_flight == 0;
+    let was_idle = state.batch.in_flight == 0;
     let outcome = if state.prefetch.is_none() && known.are_current {
         Ok(None)
     } else {
-        gateway.router.consult_registry(
+        gateway.router.fetch_from_registry(
             &mut gateway.cx,
             state,
             &[READ, b"LIBRARIES", &known.libraries.version_tag],
@@ -87,7 +87,7 @@ fn with_libraries(
 
 /// Whether the client is a cluster client, which sends the same change to every node and expects each to succeed.
 fn client_sends_to_all(cx: &Context, state: &Connection) -> bool {
-    !state.mode().forwards() && cx.view.map.nodes.len() > 1
+    !state.mode().proxies() && cx.view.map.nodes.len() > 1
 }
 
 /// Stores the libraries of these sources in the cluster's registry. `how` is `LOAD` or `RESTORE`.
@@ -160,7 +160,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
     // Without libraries, a flush needs no write, and so works under any cluster version.
     match current_libraries(gateway, state) {
-        Ok(libraries) if libraries.all.is_empty() => state.ok(),
+        Ok(libraries) if libraries.all.is_empty() => state.reply_ok(),
         Ok(_) => store_libraries(gateway, state, b"RESTORE", "FLUSH", &[]),
         Err(unresolved) => state.wait_or_fail(unresolved),
     }
@@ -211,14 +211,14 @@ pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         Ok(listed) => state.reply(|writer| {
             writer.array(listed.len());
             for (library, source) in listed {
-                describe(library, with_code.then_some(source), writer);
+                describe_library(library, with_code.then_some(source), writer);
             }
         }),
         Err(error) => state.fail(error),
     }
 }
 
-fn describe(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
+fn describe_library(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
     writer.map(3 + usize::from(source.is_some()));
     writer.text_field("library_name", &library.name);
     writer.text_field("engine", "LUA");

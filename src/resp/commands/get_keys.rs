@@ -12,7 +12,6 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, WriteFields};
 
-/// A key's argument position and access flags.
 type KeyPosition = (usize, Access);
 
 pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {

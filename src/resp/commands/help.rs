@@ -1,6 +1,6 @@
 //! The `HELP` text of each container command: Redis' text, limited to the supported subcommands.
 
-pub(super) const ACL: &str = "\
+pub(super) const ACL_HELP: &str = "\
 CAT [<category>]
     List all commands that belong to <category>, or all command categories
     when no category is specified.
@@ -28,7 +28,7 @@ USERS
 WHOAMI
     Return the current connection username.";
 
-pub(super) const CLIENT: &str = "\
+pub(super) const CLIENT_HELP: &str = "\
 CACHING (YES|NO)
     Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.
 CAPA <capability> [<capability> ...]
@@ -90,7 +90,7 @@ NO-EVICT (ON|OFF)
 NO-TOUCH (ON|OFF)
     Will not touch LRU/LFU stats when this mode is on.";
 
-pub(super) const CLUSTER: &str = "\
+pub(super) const CLUSTER_HELP: &str = "\
 COUNT-FAILURE-REPORTS <node-id>
     Return number of failure reports for <node-id>.
 COUNTKEYSINSLOT <slot>
@@ -119,7 +119,7 @@ LINKS
     Return information about all network links between this node and its peers.
     Output format is an array where each array element is a map containing attributes of a link";
 
-pub(super) const COMMAND: &str = "\
+pub(super) const COMMAND_HELP: &str = "\
 (no subcommand)
     Return details about all Redis commands.
 COUNT
@@ -139,7 +139,7 @@ GETKEYS <full-command>
 GETKEYSANDFLAGS <full-command>
     Return the keys and the access flags from a full Redis command.";
 
-pub(super) const CONFIG: &str = "\
+pub(super) const CONFIG_HELP: &str = "\
 GET <pattern>
     Return parameters matching the glob-like <pattern> and their values.
 SET <directive> <value>
@@ -149,7 +149,7 @@ RESETSTAT
 REWRITE
     Rewrite the configuration file.";
 
-pub(super) const FUNCTION: &str = "\
+pub(super) const FUNCTION_HELP: &str = "\
 LOAD [REPLACE] <code>
     Store a library for the whole cluster.
 DELETE <library>
@@ -167,7 +167,7 @@ DUMP
 RESTORE <payload> [FLUSH|APPEND|REPLACE]
     Store the libraries of a DUMP.";
 
-pub(super) const LATENCY: &str = "\
+pub(super) const LATENCY_HELP: &str = "\
 DOCTOR
     Return a human readable latency analysis report.
 GRAPH <event>
@@ -183,7 +183,7 @@ HISTOGRAM [COMMAND ...]
     Return a cumulative distribution of latencies in the format of a histogram for the specified command names.
     If no commands are specified then all histograms are replied.";
 
-pub(super) const MEMORY: &str = "\
+pub(super) const MEMORY_HELP: &str = "\
 DOCTOR
     Return memory problems reports.
 MALLOC-STATS
@@ -196,11 +196,11 @@ USAGE <key> [SAMPLES <count>]
     Return memory in bytes used by <key> and its value. Nested values are
     sampled up to <count> times (default: 5, 0 means sample all).";
 
-pub(super) const MODULE: &str = "\
+pub(super) const MODULE_HELP: &str = "\
 LIST
     Return a list of loaded modules.";
 
-pub(super) const OBJECT: &str = "\
+pub(super) const OBJECT_HELP: &str = "\
 ENCODING <key>
     Return the kind of internal representation used in order to store the value
     associated with a <key>.
@@ -214,7 +214,7 @@ REFCOUNT <key>
     Return the number of references of the value associated with the specified
     <key>.";
 
-pub(super) const PUBSUB: &str = "\
+pub(super) const PUBSUB_HELP: &str = "\
 CHANNELS [<pattern>]
     List the channels that have subscribers, all or those matching <pattern>.
 NUMPAT
@@ -226,7 +226,7 @@ SHARDCHANNELS [<pattern>]
 SHARDNUMSUB [<shardchannel> ...]
     Like NUMSUB, for shard channels.";
 
-pub(super) const SCRIPT: &str = "\
+pub(super) const SCRIPT_HELP: &str = "\
 DEBUG NO
     Does nothing: there is no debugger.
 EXISTS <sha1> [<sha1> ...]
@@ -240,7 +240,7 @@ LOAD <script>
 SHOW <sha1>
     Return the source of a script.";
 
-pub(super) const SENTINEL: &str = "\
+pub(super) const SENTINEL_HELP: &str = "\
 CKQUORUM <master-name>
     Check that this node reaches a majority.
 GET-MASTER-ADDR-BY-NAME <master-name>
@@ -256,7 +256,7 @@ REPLICAS <master-name>
 SENTINELS <master-name>
     Describe the other nodes.";
 
-pub(super) const SESSION: &str = "\
+pub(super) const SESSION_HELP: &str = "\
 OPEN
     Open a session for ONCE, which is good for 24 hours.
 INFO <key> <session>
@@ -264,7 +264,7 @@ INFO <key> <session>
 CLOSE <key> <session>
     Forget a session in the slot of <key>, and refuse it there from then on.";
 
-pub(super) const SLOWLOG: &str = "\
+pub(super) const SLOWLOG_HELP: &str = "\
 GET [<count>]
     Return top <count> entries from the slowlog (default: 10, -1 mean all).
     Entries are made of:
@@ -275,7 +275,7 @@ LEN
 RESET
     Reset the slowlog.";
 
-pub(super) const XGROUP: &str = "\
+pub(super) const XGROUP_HELP: &str = "\
 CREATE <key> <groupname> <id|$> [MKSTREAM] [ENTRIESREAD <count>]
     Add a consumer group that reads after the ID. MKSTREAM also creates the stream.
 CREATECONSUMER <key> <groupname> <consumer>
@@ -287,7 +287,7 @@ DESTROY <key> <groupname>
 SETID <key> <groupname> <id|$> [ENTRIESREAD <count>]
     Have the group read after the ID.";
 
-pub(super) const XINFO: &str = "\
+pub(super) const XINFO_HELP: &str = "\
 CONSUMERS <key> <groupname>
     List the consumers of a group.
 GROUPS <key>

@@ -13,7 +13,6 @@ use crate::node_wide::reported_master;
 use crate::protocol::{Args, Verdict};
 use crate::stats::{CommandCounters, Report};
 
-/// The inputs from which the sections of `INFO` are written.
 #[derive(Clone, Copy)]
 struct InfoInputs<'a> {
     cx: &'a Context,
@@ -27,7 +26,6 @@ struct InfoInputs<'a> {
     is_sentinel: bool,
 }
 
-/// Writes the fields of one section.
 type SectionWriter = fn(InfoInputs<'_>, &mut SectionText);
 
 /// The sections that `INFO` without arguments leaves out.
@@ -35,19 +33,19 @@ const NON_DEFAULT_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
 
 const SECTIONS: &[(&str, SectionWriter)] = &[
     ("Server", server),
-    ("Clients", clients),
-    ("Memory", memory),
-    ("Persistence", persistence),
-    ("Stats", stats),
-    ("Replication", replication),
-    ("CPU", cpu),
+    ("Clients", clients_section),
+    ("Memory", memory_section),
+    ("Persistence", persistence_section),
+    ("Stats", stats_section),
+    ("Replication", replication_section),
+    ("CPU", cpu_section),
     ("Modules", |_, _| {}),
     ("Commandstats", command_stats),
     ("Errorstats", error_stats),
     ("Latencystats", latency_stats),
-    ("Cluster", cluster),
+    ("Cluster", cluster_section),
     ("Keyspace", keyspace),
-    ("Raft", raft),
+    ("Raft", raft_section),
 ];
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -58,9 +56,9 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         |name: &str| all || default && !NON_DEFAULT_SECTIONS.contains(&name) || is_named(name);
     let shown: Vec<_> = SECTIONS.iter().filter(|(name, _)| is_shown(name)).collect();
     let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
-    let is_sentinel = listener.mode.forwards() && state.client.usage.is_for_sentinel();
-    let wants_all_keys = listener.mode.forwards() && is_shown("Keyspace");
-    let verdict = gateway.query_all_cores(state, CoreQuery::Report, move |cx, parts, writer| {
+    let is_sentinel = listener.redis_mode.proxies() && state.client.usage.is_for_sentinel();
+    let wants_all_keys = listener.redis_mode.proxies() && is_shown("Keyspace");
+    let verdict = gateway.query_all_cores(state, CoreQuery::Stats, move |cx, parts, writer| {
         let all_keys = match parts.last() {
             Some(CoreReply::ClusterWide(answer)) => Some(sum_of_keys(answer)),
             _ => None,
@@ -95,7 +93,7 @@ impl SectionText {
 
 fn server(InfoInputs { cx, listener, is_sentinel, .. }: InfoInputs<'_>, text: &mut SectionText) {
     // StackExchange.Redis accepts a Sentinel only if `redis_mode` is `sentinel`.
-    let mode = if is_sentinel { "sentinel" } else { listener.mode.name() };
+    let mode = if is_sentinel { "sentinel" } else { listener.redis_mode.name() };
     let settings = &cx.settings;
     let up = cx.now.since(settings.started_at).0 / 1_000_000;
     text.put("redis_version", REDIS_VERSION);
@@ -117,7 +115,7 @@ fn server(InfoInputs { cx, listener, is_sentinel, .. }: InfoInputs<'_>, text: &m
     text.put("cores", settings.smp);
 }
 
-fn clients(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn clients_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
     let ((query, replies), (watching, watched)) = (report.max_buffers, report.watches);
     text.put("connected_clients", report.clients);
     text.put("cluster_connections", 0);
@@ -129,12 +127,12 @@ fn clients(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText
     text.put("pubsub_clients", report.pubsub.clients);
     text.put("watching_clients", watching);
     text.put("total_watched_keys", watched);
-    text.put("total_blocking_keys", report.blocking.keys.len());
-    text.put("total_blocking_keys_on_nokey", report.blocking.streams.len());
+    text.put("total_blocking_keys", report.blocking_counts.keys.len());
+    text.put("total_blocking_keys_on_nokey", report.blocking_counts.streams.len());
     text.put_zeros("clients_in_timeout_table");
 }
 
-fn memory(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
     let (used, resident) = (report.node_stats.state_bytes, cx.view.stats.resident_bytes);
     let peak = report.peak_bytes.max(used);
     for (name, bytes) in [
@@ -193,7 +191,7 @@ fn human_bytes(bytes: u64) -> String {
 }
 
 /// The section `Persistence`. It shows the AOF as on, since every acknowledged write is durable on most replicas.
-fn persistence(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn persistence_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
     text.put("loading", u8::from(cx.health.loading.is_some()));
     if let Some(loading) = cx.health.loading {
         text.put("loading_loaded_perc", loading.percent);
@@ -222,18 +220,18 @@ fn persistence(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Section
     );
 }
 
-fn stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
     let (statistics, copies) = (&report.statistics, &report.tracking);
-    let [commands, bytes_in, bytes_out] = statistics.per_second;
-    let [channels, patterns, shard_channels] = report.pubsub.names.each_ref().map(BTreeSet::len);
+    let [commands, bytes_in, bytes_out] = statistics.rates_per_second;
+    let [channels, patterns, shard_channels] = report.pubsub.hashes.each_ref().map(BTreeSet::len);
     text.put("total_connections_received", statistics.accepted_connections);
     text.put("total_commands_processed", statistics.commands);
     text.put("instantaneous_ops_per_sec", commands);
     text.put("total_net_input_bytes", statistics.bytes_in);
     text.put("total_net_output_bytes", statistics.bytes_out);
     text.put("rejected_connections", statistics.refused_connections);
-    text.put("expired_keys", statistics.expired);
-    text.put("evicted_keys", statistics.evicted);
+    text.put("expired_keys", statistics.expired_keys);
+    text.put("evicted_keys", statistics.evicted_keys);
     text.put("evicted_clients", 0);
     text.put("keyspace_hits", statistics.hits);
     text.put("keyspace_misses", statistics.misses);
@@ -247,9 +245,9 @@ fn stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
     text.put("total_reads_processed", statistics.socket_reads);
     text.put("total_writes_processed", statistics.socket_writes);
     text.put("acl_access_denied_auth", statistics.errors.get("WRONGPASS").copied().unwrap_or(0));
-    text.put("acl_access_denied_cmd", report.denied[0]);
-    text.put("acl_access_denied_key", report.denied[1]);
-    text.put("acl_access_denied_channel", report.denied[2]);
+    text.put("acl_access_denied_cmd", report.acl_denials[0]);
+    text.put("acl_access_denied_key", report.acl_denials[1]);
+    text.put("acl_access_denied_channel", report.acl_denials[2]);
     for (name, bytes) in [("input", bytes_in), ("output", bytes_out)] {
         text.put(format!("instantaneous_{name}_kbps"), format_ratio(bytes, 1_024));
     }
@@ -265,8 +263,8 @@ fn stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
 }
 
 /// The section `Replication`. Groups replicate, not nodes, so the details are in the section `Raft`.
-fn replication(InfoInputs { cx, listener, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    if cx.outage_error(listener.mode).is_some() || cx.health.loading.is_some() {
+fn replication_section(InfoInputs { cx, listener, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    if cx.outage_error(listener.redis_mode).is_some() || cx.health.loading.is_some() {
         // The role is not `slave`, because libraries that see that role reject writes until their next refresh.
         text.put("role", "unavailable");
     } else if let Some((host, port)) = reported_master(cx, listener) {
@@ -292,7 +290,7 @@ fn replication(InfoInputs { cx, listener, .. }: InfoInputs<'_>, text: &mut Secti
     );
 }
 
-fn cpu(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn cpu_section(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
     let figures = &cx.view.stats;
     for (name, micros) in [("sys", figures.cpu_system.0), ("user", figures.cpu_user.0)] {
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
@@ -328,8 +326,8 @@ fn latency_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionTe
     }
 }
 
-fn cluster(InfoInputs { listener, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    text.put("cluster_enabled", u8::from(!listener.mode.forwards()));
+fn cluster_section(InfoInputs { listener, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    text.put("cluster_enabled", u8::from(!listener.redis_mode.proxies()));
 }
 
 fn keyspace(InfoInputs { key_counts: figures, .. }: InfoInputs<'_>, text: &mut SectionText) {
@@ -344,7 +342,7 @@ fn keyspace(InfoInputs { key_counts: figures, .. }: InfoInputs<'_>, text: &mut S
     }
 }
 
-fn raft(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn raft_section(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
     let view = &cx.view;
     let led = view.leaders.values().filter(|&&leader| leader == view.node).count();
     text.put("raft_node", view.node);

@@ -17,12 +17,12 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Step, Steps, Traits, Work};
 use crate::protocol::{
-    Args, CallResult, Extent, Failure, Handled, Refusal, Rope, Shared, UNREADABLE, Verdict,
+    Args, BAD_REPLY, CallResult, Executed, Failure, Handled, Refusal, Rope, SharedBytes, Verdict,
 };
-use crate::routing::{MultiStep, NO_PREFETCH, ReadAhead, Window};
+use crate::routing::{MultiStep, NO_PREFETCH_TAG, ReadAhead, ReadAheadWindow};
 
 /// The number of low bits of a cursor that hold the slot.
-const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
+const CURSOR_SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two(), "slots fill their bits");
 
@@ -33,46 +33,46 @@ const OVER_BUDGET_BYTES_MAX: usize = 1 << 20;
 const SCAN_CALLS_MAX: usize = 16;
 
 /// The number of slot ranges that `KEYS` reads ahead. Each response may be half a MiB.
-const KEYS_READ_AHEAD_RANGES: Window = Window::Fixed(32);
+const KEYS_READ_AHEAD_RANGES: ReadAheadWindow = ReadAheadWindow::Fixed(32);
 
 /// A group's reply to `SCANSLOTS` or `COUNTSLOTS`.
 struct ScanPage {
     /// The slot to continue with, or `SLOT_COUNT` at the end.
-    next: u16,
+    next_slot: u16,
     /// `SCANSLOTS`: the cursor within `next`. `COUNTSLOTS`: the number of keys.
     number: i64,
     /// The number of keys or slots that are encoded in `items`.
     count: usize,
-    items: Shared,
+    items: SharedBytes,
 }
 
 impl ScanPage {
-    fn read(reply: &Shared) -> Result<Self, Failure> {
+    fn read(reply: &SharedBytes) -> Result<Self, Failure> {
         use Token::{Array, Integer};
         let mut reader = Reader::new(reply);
         let [Ok(Array(3)), Ok(Integer(next)), Ok(Integer(number)), Ok(Array(count))] =
             [(); 4].map(|()| reader.token())
         else {
-            return Err(UNREADABLE);
+            return Err(BAD_REPLY);
         };
         let items = reply.slice(reader.position()..reply.len());
-        Ok(Self { next: u16::try_from(next).unwrap_or(SLOT_COUNT), number, count, items })
+        Ok(Self { next_slot: u16::try_from(next).unwrap_or(SLOT_COUNT), number, count, items })
     }
 
     /// The slots with keys that `COUNTSLOTS` has named.
     fn slots(&self) -> Result<Vec<Slot>, Failure> {
         let mut reader = Reader::new(&self.items);
         let slots = (0..self.count).map(|_| match reader.token() {
-            Ok(Token::Integer(number)) => slot_of(number),
+            Ok(Token::Integer(number)) => slot_from_number(number),
             _ => None,
         });
-        slots.collect::<Option<_>>().ok_or(UNREADABLE)
+        slots.collect::<Option<_>>().ok_or(BAD_REPLY)
     }
 }
 
 impl Steps<'_> {
     /// Requests the number of keys from slot `from` on, and the first `slots` non-empty slots.
-    fn count_from(&mut self, from: u16, slots: u16) {
+    fn count_keys_from(&mut self, from: u16, slots: u16) {
         if let Some(slot) = self.first_served_slot(from) {
             let tag = self.database.into();
             self.read(Step { slot, tag }, ["COUNTSLOTS", &slots.to_string()]);
@@ -83,17 +83,17 @@ impl Steps<'_> {
     fn scan_keys_from(&mut self, from: u16, cursor: i64, words: &[Vec<u8>]) {
         let Some(slot) = self.first_served_slot(from) else { return };
         let cursor = if slot.number() == from { cursor } else { 0 };
-        let tag = if cursor == 0 { 0 } else { NO_PREFETCH };
+        let tag = if cursor == 0 { 0 } else { NO_PREFETCH_TAG };
         let (name, cursor) = (b"SCANSLOTS".to_vec(), cursor.to_string().into_bytes());
         self.read(Step { slot, tag }, [name, cursor].iter().chain(words));
     }
 }
 
 pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let cursor = sunstar_commands::cursor::read(args.at(1)).ok_or("ERR invalid cursor")?;
+    let cursor = sunstar_commands::cursor::parse_strict(args.at(1)).ok_or("ERR invalid cursor")?;
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).expect("less than there are slots");
     // A cursor that this server never returned may have any bits set.
-    let place = (cursor >> SLOT_BITS & u64::from(u32::MAX)).cast_signed();
+    let place = (cursor >> CURSOR_SLOT_BITS & u64::from(u32::MAX)).cast_signed();
     let words: Vec<Vec<u8>> = args.iter_from(2).map(<[u8]>::to_vec).collect();
     let count = (2..args.len()).find(|&at| args.is(at, "count"));
     let count = count.and_then(|at| args.integer(at + 1).ok()).unwrap_or(10);
@@ -119,11 +119,11 @@ struct Scan {
     options: Vec<Vec<u8>>,
     /// Roughly how many keys a `SCAN` wants (`COUNT`); `None` for `KEYS`, which goes on to the end.
     count_hint: Option<usize>,
-    calls: usize,
+    call_count: usize,
     /// The cursor to return; 0 when the scan is complete.
     cursor: i64,
     /// The number of keys found so far, which are encoded in `keys`.
-    count: usize,
+    key_count: usize,
     keys: Rope,
 }
 
@@ -136,14 +136,17 @@ impl MultiStep for Scan {
         {
             return Err(Refusal::OverBudget.into());
         }
-        self.calls += 1;
-        self.count += page.count;
+        self.call_count += 1;
+        self.key_count += page.count;
         self.keys.push(page.items);
-        let next = steps.first_served_slot(page.next);
-        let cursor = if next.map(Slot::number) == Some(page.next) { page.number } else { 0 };
-        self.cursor = next.map_or(0, |next| cursor << SLOT_BITS | i64::from(next.number()));
-        if self.count_hint.is_none_or(|wanted| self.count < wanted && self.calls < SCAN_CALLS_MAX) {
-            steps.scan_keys_from(page.next, cursor, &self.options);
+        let next = steps.first_served_slot(page.next_slot);
+        let cursor = if next.map(Slot::number) == Some(page.next_slot) { page.number } else { 0 };
+        self.cursor = next.map_or(0, |next| cursor << CURSOR_SLOT_BITS | i64::from(next.number()));
+        if self
+            .count_hint
+            .is_none_or(|wanted| self.key_count < wanted && self.call_count < SCAN_CALLS_MAX)
+        {
+            steps.scan_keys_from(page.next_slot, cursor, &self.options);
         }
         Ok(())
     }
@@ -151,7 +154,7 @@ impl MultiStep for Scan {
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         let cursor = self.cursor.to_string();
         let head = self.count_hint.map(|_| format!("*2\r\n${}\r\n{cursor}\r\n", cursor.len()));
-        let head = format!("{}*{}\r\n", head.unwrap_or_default(), self.count);
+        let head = format!("{}*{}\r\n", head.unwrap_or_default(), self.key_count);
         let mut reply = Rope::from(head.into_bytes());
         reply.append(&self.keys);
         Some(ExecReply::Reply(reply))
@@ -159,8 +162,10 @@ impl MultiStep for Scan {
 }
 
 pub(super) fn db_size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let job = ReadAhead::new(DbSize(0), Window::All);
-    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.count_from(0, 0))
+    let job = ReadAhead::new(DbSize(0), ReadAheadWindow::All);
+    gateway
+        .router
+        .begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.count_keys_from(0, 0))
 }
 
 /// A `DBSIZE` in flight, with the number of keys so far.
@@ -171,12 +176,12 @@ impl MultiStep for DbSize {
     fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
         let page = ScanPage::read(&outcome?)?;
         self.0 += page.number;
-        steps.count_from(page.next, 0);
+        steps.count_keys_from(page.next_slot, 0);
         Ok(())
     }
 
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
-        Some(ExecReply::encoded(format!(":{}\r\n", self.0)))
+        Some(ExecReply::from_resp3(format!(":{}\r\n", self.0)))
     }
 }
 
@@ -185,12 +190,12 @@ pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Ar
     let key_choice = gateway.cx.random.u32(..);
     let job = ReadAhead::new(
         RandomKey { start_slot, key_choice, has_wrapped: false, key: None },
-        Window::Growing,
+        ReadAheadWindow::Growing,
     );
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         // This node may serve no slot from `start_slot` on.
         let from = steps.first_served_slot(start_slot).map_or(0, Slot::number);
-        steps.count_from(from, 1);
+        steps.count_keys_from(from, 1);
     })
 }
 
@@ -201,7 +206,7 @@ struct RandomKey {
     key_choice: u32,
     /// The search has wrapped around from the last slot to the first.
     has_wrapped: bool,
-    key: Option<Shared>,
+    key: Option<SharedBytes>,
 }
 
 impl RandomKey {
@@ -209,9 +214,9 @@ impl RandomKey {
     fn search_from(&mut self, next: u16, steps: &mut Steps<'_>) {
         if !self.has_wrapped && steps.first_served_slot(next).is_none() {
             self.has_wrapped = true;
-            steps.count_from(0, 1);
+            steps.count_keys_from(0, 1);
         } else if !self.has_wrapped || next < self.start_slot {
-            steps.count_from(next, 1);
+            steps.count_keys_from(next, 1);
         }
     }
 }
@@ -231,9 +236,9 @@ impl MultiStep for RandomKey {
                 let (page, number) = (ScanPage::read(&reply)?, self.key_choice.to_string());
                 match page.slots()?.first() {
                     Some(&slot) => {
-                        steps.read(Step { slot, tag: NO_PREFETCH }, ["RANDOMSLOT", &number]);
+                        steps.read(Step { slot, tag: NO_PREFETCH_TAG }, ["RANDOMSLOT", &number]);
                     }
-                    None => self.search_from(page.next, steps),
+                    None => self.search_from(page.next_slot, steps),
                 }
             }
         }
@@ -242,7 +247,7 @@ impl MultiStep for RandomKey {
 
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         let reply = self.key.take().map(|key| ExecReply::Reply(key.into()));
-        Some(reply.unwrap_or_else(|| ExecReply::encoded("_\r\n")))
+        Some(reply.unwrap_or_else(|| ExecReply::from_resp3("_\r\n")))
     }
 }
 
@@ -262,7 +267,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         let own = steps.database;
         for database in (0..DATABASES).filter(|&it| it == own || command.id == Id::FLUSHALL) {
             steps.database = database;
-            steps.count_from(0, SLOT_COUNT);
+            steps.count_keys_from(0, SLOT_COUNT);
         }
     })
 }
@@ -270,7 +275,6 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
 /// A flush in flight that is not atomic: it empties one slot after another.
 #[derive(Debug)]
 struct Flush {
-    /// Whether a slot was flushed.
     has_flushed: bool,
     error: Option<Failure>,
 }
@@ -296,11 +300,10 @@ impl MultiStep for Flush {
             for slot in page.slots()? {
                 steps.write(Step { slot, ..step }, ["FLUSHSLOT"]);
             }
-            steps.count_from(page.next, SLOT_COUNT);
+            steps.count_keys_from(page.next_slot, SLOT_COUNT);
             Ok(())
         });
-        // Unknown calls are ignored: before cluster version 3 only database 0 exists. Other errors are classified at
-        // the end.
+        // Ignore unknown-call errors: before cluster version 3 only database 0 exists. `finish` handles others.
         self.error = taken.err().filter(|it| !it.is_unknown_call()).or(self.error.take());
         Ok(())
     }
@@ -309,7 +312,7 @@ impl MultiStep for Flush {
         Some(match self.error.take() {
             None => ExecReply::ok(),
             Some(it) if self.has_flushed => {
-                ExecReply::Error(Failure::partial(Extent::SomeFlushed, it))
+                ExecReply::Error(Failure::partly_executed(Executed::SomeFlushed, it))
             }
             Some(it) => ExecReply::Error(it),
         })
@@ -317,18 +320,18 @@ impl MultiStep for Flush {
 }
 
 pub(super) fn count_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let slot = slot_of(args.integer(2)?).ok_or("ERR Invalid slot")?;
+    let slot = slot_from_number(args.integer(2)?).ok_or("ERR Invalid slot")?;
     Ok(read_slot(gateway, state, slot, &call_of(["COUNTSLOT"])))
 }
 
 pub(super) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let count = args.integer(3)?;
-    let slot = args.integer(2).ok().and_then(slot_of).filter(|_| count >= 0);
+    let slot = args.integer(2).ok().and_then(slot_from_number).filter(|_| count >= 0);
     let slot = slot.ok_or("ERR Invalid slot or number of keys")?;
     Ok(read_slot(gateway, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)])))
 }
 
-fn slot_of(number: i64) -> Option<Slot> {
+fn slot_from_number(number: i64) -> Option<Slot> {
     Slot::new(u16::try_from(number).ok()?)
 }
 
@@ -337,5 +340,5 @@ fn read_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[
     let call = Scope::of(state.modes.database).around(call).into();
     let traits = Traits::READS | Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
     let command = state.command().container();
-    gateway.router.execute(&mut gateway.cx, state, command, Work::command(call, vec![slot], traits))
+    gateway.router.execute(&mut gateway.cx, state, command, Work::single(call, vec![slot], traits))
 }

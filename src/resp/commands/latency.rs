@@ -24,7 +24,7 @@ pub(super) fn latest(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
             let &(second, millis) = event.samples.back().expect("an event has samples");
             writer.array(4);
             writer.text(&name);
-            for number in [second, millis, event.max] {
+            for number in [second, millis, event.max_ms] {
                 writer.integer(number.cast_signed());
             }
         });
@@ -45,7 +45,7 @@ pub(super) fn graph(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     let wanted = args.text(2);
     gateway.query_all_cores(state, CoreQuery::Latencies, move |cx, parts, writer| {
         let Latencies(events) = merge_latencies(parts);
-        let Some(LatencyEvent { samples, max }) = events.get(&wanted) else {
+        let Some(LatencyEvent { samples, max_ms: max }) = events.get(&wanted) else {
             return writer.error(&format!("ERR No samples available for event '{wanted}'"));
         };
         let (now, _) = cx.unix_time();
@@ -56,7 +56,7 @@ pub(super) fn graph(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         let (high, low) = (millis().max().unwrap_or(max), millis().min().unwrap_or(max));
         let line = "-".repeat(80);
         let head = format!("{wanted} - high {high} ms, low {low} ms (all time high {max} ms)");
-        writer.verbatim(&format!("{head}\n{line}\n{}", graph::draw(&columns)));
+        writer.verbatim(&format!("{head}\n{line}\n{}", graph::draw_graph(&columns)));
     })
 }
 
@@ -79,7 +79,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
 
 pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let wanted: Vec<String> = (2..args.len()).map(|at| args.text(at).to_lowercase()).collect();
-    gateway.query_all_cores(state, CoreQuery::Report, move |_, parts, writer| {
+    gateway.query_all_cores(state, CoreQuery::Stats, move |_, parts, writer| {
         let statistics = sum_reports(parts).statistics;
         // A command's name also selects its subcommands.
         let is_wanted = |name: &str| {
@@ -120,7 +120,7 @@ pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
         for (name, event) in &events {
             let count = event.samples.len();
             let sum: u64 = event.samples.iter().map(|(_, millis)| millis).sum();
-            let (mean, max) = (sum / count as u64, event.max);
+            let (mean, max) = (sum / count as u64, event.max_ms);
             writeln!(
                 text,
                 "{name}: in {count} seconds something took {threshold} ms or more: {mean} ms on \

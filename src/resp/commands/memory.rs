@@ -35,7 +35,7 @@ pub(super) fn malloc_stats(_: &mut Gateway, state: &mut Connection, _: Args<'_>)
 ///
 /// Like Redis without allocator statistics, it attributes all resident memory to the allocator.
 pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.query_all_cores(state, CoreQuery::Report, |cx, parts, writer| {
+    gateway.query_all_cores(state, CoreQuery::Stats, |cx, parts, writer| {
         let report = sum_reports(parts);
         let (figures, resident) = (&report.node_stats, cx.view.stats.resident_bytes);
         let (used, peak) = (figures.state_bytes, report.peak_bytes.max(figures.state_bytes));

@@ -12,10 +12,10 @@ use super::eval::write_script_call;
 use crate::connection::{Connection, Shape};
 use crate::context::{build_call, write_call_prefix};
 use crate::gateway::Gateway;
-use crate::plan::{Route, Traits, WaitAt, Work};
+use crate::plan::{Route, Traits, WaitSite, Work};
 use crate::protocol::{
-    Args, EarlyExit, Handled, INNER_INDEX, KeyError, NOT_AN_INTEGER, Verdict, keys, unknown,
-    wrong_arity,
+    Args, EarlyExit, Handled, KeyError, NOT_AN_INTEGER, ONCE_INNER_INDEX, Verdict, keys,
+    unknown_command, wrong_arity,
 };
 use crate::routing::{BlockingCommand, keyspace_prefix};
 
@@ -26,10 +26,10 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let work = build_once_work(gateway, state, inner, args, slots)?;
     let Gateway { router, cx, .. } = gateway;
     let plan = router.admit(cx, state, command, work.summary())?;
-    Ok(if plan.route == Route::Wait(WaitAt::Gateway) {
+    Ok(if plan.route == Route::Wait(WaitSite::Gateway) {
         router.advance_wait(cx, state, &BlockingCommand::parse_once(state, inner, args))
     } else {
-        router.begin(cx, state, command, Shape::Reply, plan, work)
+        router.begin(cx, state, command, Shape::Raw, plan, work)
     })
 }
 
@@ -39,9 +39,10 @@ fn validate_inner_command(
     state: &Connection,
     args: Args<'_>,
 ) -> Result<(&'static Command, Vec<Slot>), String> {
-    let own = args.skip(INNER_INDEX);
-    let inner =
-        Command::named(own.at(0)).ok_or_else(|| unknown(own))?.resolve_subcommand(own.get(1));
+    let own = args.skip(ONCE_INNER_INDEX);
+    let inner = Command::named(own.at(0))
+        .ok_or_else(|| unknown_command(own))?
+        .resolve_subcommand(own.get(1));
     if !inner.arity_ok(own.len()) {
         return Err(wrong_arity(inner.name));
     }
@@ -51,7 +52,7 @@ fn validate_inner_command(
     if !(inner.id.is_keyed() || inner.runs_script() || is_committed) {
         return Err("ERR Command not allowed inside ONCE".to_owned());
     }
-    let keys = keys::of(inner, own).filter(|key| !key.is_empty() || !inner.runs_script());
+    let keys = keys::find(inner, own).filter(|key| !key.is_empty() || !inner.runs_script());
     let mut slots = Vec::new();
     keys::list_slots(std::iter::once(args.at(1)).chain(keys), &mut slots)
         .map_err(KeyError::text)?;
@@ -67,7 +68,7 @@ fn build_once_work(
     args: Args<'_>,
     slots: Vec<Slot>,
 ) -> Result<Work, EarlyExit> {
-    let own = args.skip(INNER_INDEX);
+    let own = args.skip(ONCE_INNER_INDEX);
     let head = call_of([b"ONCE", args.at(1), args.at(2), args.at(3)]);
     let mut call = Scope::of(state.modes.database).around(&head);
     let (rest, source) = if inner.runs_script() {
@@ -84,15 +85,18 @@ fn build_once_work(
         | Traits::ANY_KEYS.only_if(inner.runs_script())
         | Traits::from_command(inner, own) & (Traits::ANY_KEYS | Traits::BLOCKS | Traits::KEYSPACE)
         | Traits::from_slots(inner, own, &slots[1..]);
-    let primary = Some(slots[0]);
-    Ok(Work { primary, ..Work::command(build_call(call, rest), slots, traits).with_source(source) })
+    let primary_slot = Some(slots[0]);
+    Ok(Work {
+        primary_slot,
+        ..Work::single(build_call(call, rest), slots, traits).with_source(source)
+    })
 }
 
 /// `SESSION OPEN`. Its token is valid for every slot, so the call goes to any available slot.
 pub(super) fn open_session(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let command = state.command().container();
-    let slot = gateway.cx.any_slot(state.mode());
+    let slot = gateway.cx.keyless_call_slot(state.mode());
     let traits = Traits::KEYLESS | Traits::DIRECT;
-    let work = Work::command(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
+    let work = Work::single(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
     gateway.router.execute(&mut gateway.cx, state, command, work)
 }

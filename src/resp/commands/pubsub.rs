@@ -6,7 +6,7 @@ use sunstar_wire::pubsub::{Audience, Kind, Request};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict};
-use crate::pubsub::{Format, UNSUBSCRIBE, route_shard_channels};
+use crate::pubsub::{Format, UNSUBSCRIBE_NAMES, route_shard_channels};
 
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     // Hold the message behind commands in flight, because subscribers must see the publisher's earlier writes.
@@ -32,7 +32,7 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
 
 /// The subcommands of `PUBSUB`.
 pub(super) fn query(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let kind = kind_of(state);
+    let kind = subscription_kind(state);
     let (batch, format) = match state.command().id {
         Id::PUBSUB_NUMPAT => (Request::List(Kind::Pattern, b"*").into(), Format::NumberOfNames),
         Id::PUBSUB_NUMSUB | Id::PUBSUB_SHARDNUMSUB => (
@@ -44,11 +44,11 @@ pub(super) fn query(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
             (Request::List(kind, args.get(2).unwrap_or(b"*")).into(), Format::Names)
         }
     };
-    Ok(gateway.pubsub.query(&mut gateway.cx, state, batch, format))
+    Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format))
 }
 
 pub(super) fn subscribe(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let kind = kind_of(state);
+    let kind = subscription_kind(state);
     if kind == Kind::Shard {
         if state.multi.is_in_exec {
             return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
@@ -63,20 +63,23 @@ pub(super) fn unsubscribe(
     state: &mut Connection,
     args: Args<'_>,
 ) -> Verdict {
-    let kind = kind_of(state);
-    let names =
-        if args.len() > 1 { args.iter_from(1).map(Vec::from).collect() } else { state.names(kind) };
+    let kind = subscription_kind(state);
+    let names = if args.len() > 1 {
+        args.iter_from(1).map(Vec::from).collect()
+    } else {
+        state.channels(kind)
+    };
     if names.is_empty() {
-        state.confirm(UNSUBSCRIBE, kind, None);
+        state.write_ack(UNSUBSCRIBE_NAMES, kind, None);
     }
     for name in names {
         gateway.pubsub.remove(state, kind, &name);
-        state.confirm(UNSUBSCRIBE, kind, Some(&name));
+        state.write_ack(UNSUBSCRIBE_NAMES, kind, Some(&name));
     }
     Verdict::Done
 }
 
-fn kind_of(state: &Connection) -> Kind {
+fn subscription_kind(state: &Connection) -> Kind {
     match state.command().id {
         Id::PSUBSCRIBE | Id::PUNSUBSCRIBE => Kind::Pattern,
         Id::SSUBSCRIBE | Id::SUNSUBSCRIBE | Id::PUBSUB_SHARDCHANNELS | Id::PUBSUB_SHARDNUMSUB => {

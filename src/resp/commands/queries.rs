@@ -11,7 +11,7 @@ use super::script_kill::serve_kill;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
-use crate::protocol::{Args, LIMITS, encode_request};
+use crate::protocol::{Args, IN_PLACE_LIMITS, encode_request};
 use crate::pubsub::BatchLimits;
 
 /// Answers each request of a batch from the broker. `figures` returns this core's current statistics.
@@ -23,7 +23,7 @@ pub(crate) fn serve_broker_batch(
     let mut left = BatchLimits::new(&gateway.cx);
     let answers = batch.requests().map(|request| match request {
         Request::Command(asker, command) => execute_forwarded(gateway, asker, command, figures),
-        _ => gateway.pubsub.serve(&mut gateway.cx, request, &mut left),
+        _ => gateway.pubsub.serve_broker_request(&mut gateway.cx, request, &mut left),
     });
     answers.collect()
 }
@@ -36,7 +36,7 @@ fn execute_forwarded(
     figures: &dyn Fn() -> NodeStats,
 ) -> Answer {
     let mut parser = RequestParser::default();
-    let is_whole = parser.step(command, &LIMITS).is_ok();
+    let is_whole = parser.step(command, &IN_PLACE_LIMITS).is_ok();
     let args = Args::new(&parser, command);
     if !is_whole || args.len() < 2 {
         Answer::default()
@@ -86,7 +86,7 @@ pub(super) fn count_all_keys(gateway: &mut Gateway, asker: u64) {
     }
 }
 
-/// Encodes this core's counts of keys. Answers are merged as sets, so each begins with its node and core.
+/// Encodes this core's key counts. The node and core IDs come first, because responses are merged as sets.
 fn encode_keys(cx: &Context, figures: &NodeStats) -> Vec<u8> {
     let origin = [cx.view.node.0, cx.settings.core.into()];
     let totals = [figures.keys, figures.expiring_keys, figures.ttl_sum_ms];

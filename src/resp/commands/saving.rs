@@ -9,19 +9,19 @@ use super::client::parse_timeout;
 use crate::connection::Connection;
 use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, SYNTAX, Verdict};
+use crate::protocol::{Args, Handled, SYNTAX_ERROR, Verdict};
 
 const NO_REPLICAS: &str = "ERR Sunstar has no Redis replicas. SYNC only sends a file, after REPLCONF rdb-only 1: \
                            use redis-cli --rdb, from Redis 6.2 on";
 
 /// `SAVE` and `ACL SAVE` do nothing. Deployment scripts call the latter after `SETUSER`, which is durable already.
 pub(super) fn save(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.ok()
+    state.reply_ok()
 }
 
 pub(super) fn bgsave(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 2 || args.len() == 2 && !args.is(1, "schedule") {
-        return state.fail(SYNTAX);
+        return state.fail(SYNTAX_ERROR);
     }
     state.reply(|writer| writer.simple("Background saving started"))
 }
@@ -55,9 +55,9 @@ pub(super) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 }
 
 /// `REPLCONF`, of which only `rdb-only` has an effect.
-pub(super) fn configure_sync(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn replconf(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len().is_multiple_of(2) {
-        return state.fail(SYNTAX);
+        return state.fail(SYNTAX_ERROR);
     }
     for at in (1..args.len()).step_by(2) {
         if args.is(at, "rdb-only") {
@@ -69,7 +69,7 @@ pub(super) fn configure_sync(_: &mut Gateway, state: &mut Connection, args: Args
             return state.fail(&format!("ERR Unrecognized REPLCONF option: {}", args.text(at)));
         }
     }
-    state.ok()
+    state.reply_ok()
 }
 
 pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
@@ -77,12 +77,13 @@ pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         return Err(NO_REPLICAS.into());
     }
     let (called, user) = (state.command(), state.auth.login.as_ref().map(Login::user));
-    if !user.is_some_and(|user| user.permits(CommandRequest::named(called), Some(KeyAccess::READ)))
+    if !user
+        .is_some_and(|user| user.permits(CommandRequest::by_name(called), Some(KeyAccess::READ)))
     {
         return Err("NOPERM No permissions to read every key".into());
     }
-    gateway.access.await_users(&mut gateway.cx, state, called)?;
-    Ok(gateway.query_all_cores(state, CoreQuery::Export(state.id), |_, parts, writer| {
+    gateway.acl.await_users(&mut gateway.cx, state, called)?;
+    Ok(gateway.query_all_cores(state, CoreQuery::ExportRdb(state.id), |_, parts, writer| {
         if let CoreReply::RdbExported(Err(cause)) = &parts[0] {
             writer.error(&format!("ERR no file was made: {cause}"));
         }

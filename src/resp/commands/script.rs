@@ -25,7 +25,7 @@ pub(super) fn script_by_sha(
     }
     let source = gateway
         .router
-        .consult_registry(&mut gateway.cx, state, &[READ, b"SOURCE", &sha])?
+        .fetch_from_registry(&mut gateway.cx, state, &[READ, b"SOURCE", &sha])?
         .ok_or(NO_SCRIPT)?;
     Ok(gateway.scripts.cache.insert(&source)?)
 }
@@ -40,13 +40,13 @@ pub(super) fn script_by_source(
         return Ok(program.clone());
     }
     sunstar_lua::check_syntax(source)?;
-    // The script runs without the registry, and does not wait for the registry's group if that seems down.
+    // The script can run unregistered, so do not wait for the script registry's group if that seems down.
     let words = [WRITE, b"CACHE", source];
     if state.prefetch.is_none() && gateway.cx.seems_down(Slot::default()) {
         gateway.cx.send_unawaited(Slot::default(), &call_of(words));
         return Ok(gateway.scripts.cache.insert(source)?);
     }
-    match gateway.router.consult_registry(&mut gateway.cx, state, &words) {
+    match gateway.router.fetch_from_registry(&mut gateway.cx, state, &words) {
         Err(EarlyExit::Failed(failure)) if failure != Refusal::NoRegistry.into() => {}
         outcome => _ = outcome?,
     }
@@ -81,7 +81,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if args.len() > 3 || args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
         return state.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
-    match gateway.router.consult_registry(&mut gateway.cx, state, &[WRITE, b"FORGET"]) {
+    match gateway.router.fetch_from_registry(&mut gateway.cx, state, &[WRITE, b"FORGET"]) {
         Ok(_) => gateway.broadcast(state, CoreQuery::FlushScripts),
         Err(unresolved) => state.wait_or_fail(unresolved),
     }
@@ -92,5 +92,5 @@ pub(super) fn debug(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> 
         return state
             .fail("ERR there is no debugger, since scripts run on all replicas: use redis.log");
     }
-    state.ok()
+    state.reply_ok()
 }

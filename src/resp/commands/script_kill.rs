@@ -28,7 +28,7 @@ pub(super) const BUSY_THRESHOLD: &str = "busy-reply-threshold";
 pub(super) const BUSY_THRESHOLD_MS: &str = "5000";
 
 /// The marker in the response of a gateway that has stopped a script since the `KILL` began.
-const STOPPED: &[u8] = b"stopped";
+const KILLED: &[u8] = b"stopped";
 
 pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let cx = &mut gateway.cx;
@@ -39,9 +39,9 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let prefetch = state.prefetch.get_or_insert_default();
     let began = *prefetch.started_at.get_or_insert(cx.now);
     match prefetch.query_response.take() {
-        Some(answer) if answer.names.contains(STOPPED) => state.ok(),
+        Some(answer) if answer.names.contains(KILLED) => state.reply_ok(),
         Some(answer) if answer.count == 0 => send_kill_to_groups(gateway, state, began),
-        Some(_) => cx.try_later(state),
+        Some(_) => cx.postpone_briefly(state),
         None => {
             let command = encode_request(["SCRIPT", "STOP", "SINCE", &began.0.to_string()]);
             gateway.pubsub.prefetch(cx, state, Request::Command(state.client.id, &command).into())
@@ -64,7 +64,7 @@ pub(super) fn serve_kill(gateway: &Gateway, asker: u64, args: Args<'_>) -> Answe
     }
     Answer {
         count: gateway.router.has_script_from(cx, began).into(),
-        names: runaways.has_stopped_since(began).then(|| STOPPED.to_vec()).into_iter().collect(),
+        names: runaways.has_stopped_since(began).then(|| KILLED.to_vec()).into_iter().collect(),
         is_partial: false,
     }
 }
@@ -104,6 +104,6 @@ impl MultiStep for KillJob {
 
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         let not_busy = "-NOTBUSY No scripts in execution right now.\r\n";
-        Some(if self.is_stopped { ExecReply::ok() } else { ExecReply::encoded(not_busy) })
+        Some(if self.is_stopped { ExecReply::ok() } else { ExecReply::from_resp3(not_busy) })
     }
 }

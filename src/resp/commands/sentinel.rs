@@ -37,7 +37,7 @@ fn sentinel_reply(
     if !cx.listeners.has_plain() && cx.view.nodes.values().all(|it| it.plain_address.is_none()) {
         return state.fail(NO_PLAIN_LISTENER);
     }
-    cx.update_availability(gateway.access.users_freshness());
+    cx.update_availability(gateway.acl.users_freshness());
     // Unauthenticated clients must not fill the limited set of remembered master names.
     let may_add = |name| state.auth.login.is_some() || listed_names(cx).any(|it| it == name);
     let new =
@@ -52,7 +52,11 @@ fn listed_names(cx: &Context) -> impl Iterator<Item = &str> {
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME`. Without a master the reply is null, and clients ask the next Sentinel.
-pub(super) fn address(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn master_addr(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Verdict {
     sentinel_reply(gateway, state, &[&args.text(2)], |cx, listener, writer| {
         let Some((_, (host, port))) = master_for(cx, listener) else { return writer.null_array() };
         writer.texts([host, &port.to_string()]);
@@ -114,7 +118,7 @@ pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'
     })
 }
 
-pub(super) fn quorum(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn check_quorum(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     sentinel_reply(gateway, state, &[], |cx, _, writer| {
         let usable = cx.view.nodes.values().filter(|node| node.is_up).count();
         let usable = format!("{usable} usable Sentinels");
@@ -135,7 +139,7 @@ pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 /// Notifies subscribers of nodes that went up or down, under every master name that they may be using.
 pub(crate) fn announce_changes(gateway: &mut Gateway) {
     let Some(news) = gateway.sentinel.take_announcement(&gateway.cx) else { return };
-    let asked: Vec<String> = gateway.sentinel.names.iter().cloned().collect();
+    let asked: Vec<String> = gateway.sentinel.master_names.iter().cloned().collect();
     let names: BTreeSet<String> =
         listed_names(&gateway.cx).map(str::to_owned).chain(asked.iter().cloned()).collect();
     for (event, addresses) in &news.events {
@@ -145,7 +149,7 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
             let master = cx.view.plain_address(news.master, position).unwrap_or_default();
             let master = format!("{} {}", master.0, master.1);
             let message = |name| match event {
-                SentinelEvent::Switch => format!("{name} {host} {port} {master}"),
+                SentinelEvent::Failover => format!("{name} {host} {port} {master}"),
                 _ => format!("slave {host}:{port} {host} {port} @ {name} {master}"),
             };
             names.iter().map(message).collect()

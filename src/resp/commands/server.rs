@@ -41,5 +41,5 @@ pub(super) fn modules(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> V
 
 pub(super) fn monitor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.monitors.begin_monitor(&mut gateway.cx, state);
-    state.ok()
+    state.reply_ok()
 }

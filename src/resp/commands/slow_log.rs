@@ -48,11 +48,11 @@ fn write_entry(command: &SlowCommand, writer: &mut Writer<'_>) {
         writer.integer(number.try_into().unwrap_or(i64::MAX));
     }
     writer.texts(command.args.arguments());
-    writer.text(&command.address.to_string());
-    writer.bulk(&command.name);
+    writer.text(&command.client_address.to_string());
+    writer.bulk(&command.client_name);
 }
 
-pub(super) fn length(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn slow_log_len(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.query_all_cores(state, CoreQuery::SlowCommands, |cx, parts, writer| {
         writer.amount(merge_slow_logs(cx, parts).len());
     })

@@ -32,13 +32,12 @@ enum Kind {
     Value,
     /// A sequence of arguments that belong together.
     Block(Vec<Argument>),
-    /// A choice of exactly one of the contained arguments.
     OneOf(Vec<Argument>),
 }
 
 /// Writes a command's arguments, as `COMMAND DOCS` describes them.
 pub(super) fn write_arguments(command: &Command, writer: &mut Writer<'_>) {
-    // Keys take the specifications of `COMMAND INFO` in order, and any further ones share the last.
+    // The n-th key argument uses the n-th key specification of `COMMAND INFO`; extra keys share the last one.
     let mut specs = (0..).map(|key: usize| key.min(command.keys.len().saturating_sub(1)));
     writer.list(arguments_of(command), |argument, writer| argument.write(&mut specs, writer));
 }

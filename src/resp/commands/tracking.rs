@@ -7,13 +7,13 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 
 use super::client::parse_on_off;
-use crate::connection::{Connection, Mode, Tracking, TrackingOptions, prefix_of};
+use crate::connection::{Connection, Tracking, TrackingMode, TrackingOptions, prefix_of};
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, NOT_AN_INTEGER, SYNTAX, Verdict, WriteFields};
-use crate::tracking::is_found;
+use crate::protocol::{Args, Handled, NOT_AN_INTEGER, SYNTAX_ERROR, Verdict, WriteFields};
+use crate::tracking::is_target_found;
 
-const NO_TARGET: &str = "ERR The client ID you want redirect to does not exist";
+const NO_REDIRECT: &str = "ERR The client ID you want redirect to does not exist";
 const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
     OPTOUT mode enabled";
 
@@ -30,7 +30,7 @@ pub(crate) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn read(args: Args<'a>) -> Result<Self, &'static str> {
+    fn parse(args: Args<'a>) -> Result<Self, &'static str> {
         let (mut options, mut words) = (Self::default(), args.iter_from(3));
         while let Some(word) = words.next() {
             match &word.to_ascii_lowercase()[..] {
@@ -46,21 +46,21 @@ impl<'a> Options<'a> {
                 b"optin" => options.opt_in = true,
                 b"optout" => options.opt_out = true,
                 b"noloop" => options.no_loop = true,
-                _ => return Err(SYNTAX),
+                _ => return Err(SYNTAX_ERROR),
             }
         }
         Ok(options)
     }
 
     /// The mode that these options ask for, given the client's `present` one.
-    fn mode(&self, present: Option<&Mode>) -> Result<Mode, String> {
+    fn mode(&self, present: Option<&TrackingMode>) -> Result<TrackingMode, String> {
         let needs_off = |what: &str| {
             format!(
                 "ERR You can't switch {what} before disabling tracking for this client, and then \
                  re-enabling it with a different mode."
             )
         };
-        let was_broadcast = matches!(present, Some(Mode::Broadcast(_)));
+        let was_broadcast = matches!(present, Some(TrackingMode::Broadcast(_)));
         if !self.broadcast && !self.prefixes.is_empty() {
             return Err("ERR PREFIX option requires BCAST mode to be enabled".to_owned());
         }
@@ -74,18 +74,18 @@ impl<'a> Options<'a> {
             return Err("ERR You can't specify both OPTIN mode and OPTOUT mode".to_owned());
         }
         match present {
-            Some(Mode::OptOut) if self.opt_in => Err(needs_off("OPTIN/OPTOUT mode")),
-            Some(Mode::OptIn) if self.opt_out => Err(needs_off("OPTIN/OPTOUT mode")),
-            Some(Mode::Broadcast(prefixes)) => self.add_prefixes(prefixes.clone()),
+            Some(TrackingMode::OptOut) if self.opt_in => Err(needs_off("OPTIN/OPTOUT mode")),
+            Some(TrackingMode::OptIn) if self.opt_out => Err(needs_off("OPTIN/OPTOUT mode")),
+            Some(TrackingMode::Broadcast(prefixes)) => self.add_prefixes(prefixes.clone()),
             _ if self.broadcast => self.add_prefixes(BTreeSet::new()),
-            _ if self.opt_in => Ok(Mode::OptIn),
-            _ if self.opt_out => Ok(Mode::OptOut),
-            _ => Ok(Mode::Reads),
+            _ if self.opt_in => Ok(TrackingMode::OptIn),
+            _ if self.opt_out => Ok(TrackingMode::OptOut),
+            _ => Ok(TrackingMode::ReadKeys),
         }
     }
 
     /// Adds the prefixes of these options to the client's current ones. No two prefixes may overlap.
-    fn add_prefixes(&self, mut prefixes: BTreeSet<Vec<u8>>) -> Result<Mode, String> {
+    fn add_prefixes(&self, mut prefixes: BTreeSet<Vec<u8>>) -> Result<TrackingMode, String> {
         let error = |one: &[u8], which: &str, other: &[u8]| {
             let [one, other] = [one, other].map(String::from_utf8_lossy);
             format!(
@@ -112,7 +112,7 @@ impl<'a> Options<'a> {
         if self.prefixes.is_empty() {
             prefixes.insert(Vec::new());
         }
-        Ok(Mode::Broadcast(prefixes))
+        Ok(TrackingMode::Broadcast(prefixes))
     }
 }
 
@@ -132,11 +132,11 @@ fn overlapping_prefixes<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
 
 /// `CLIENT TRACKING`. The reply to `ON` waits until every core reports changes, so that no later read misses one.
 pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let options = Options::read(args)?;
+    let options = Options::parse(args)?;
     if !parse_on_off(args)? {
         gateway.tracker.end_tracking(&mut gateway.cx, state.id);
         state.tracking = None;
-        return Ok(state.ok());
+        return Ok(state.reply_ok());
     }
     let mode = options.mode(state.tracking.as_ref().map(|tracking| &tracking.mode))?;
     let wish = TrackingOptions { mode, no_loop: options.no_loop, redirect: options.redirect_to };
@@ -148,14 +148,14 @@ pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args
     }
     gateway.tracker.add_client(state);
     Ok(gateway.query_all_cores(state, question, move |_, parts, writer| {
-        if redirects && !is_found(&parts) { writer.error(NO_TARGET) } else { writer.ok() }
+        if redirects && !is_target_found(&parts) { writer.error(NO_REDIRECT) } else { writer.ok() }
     }))
 }
 
 pub(super) fn tracking_info(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let flags = state.tracking.as_ref().map_or_else(|| vec!["off"], |tracking| tracking.flags());
     let prefixes = match state.tracking.as_ref().map(|tracking| &tracking.mode) {
-        Some(Mode::Broadcast(prefixes)) => prefixes.clone(),
+        Some(TrackingMode::Broadcast(prefixes)) => prefixes.clone(),
         _ => BTreeSet::new(),
     };
     let redirection = state.redirection();
@@ -175,9 +175,9 @@ pub(super) fn get_redirection(_: &mut Gateway, state: &mut Connection, _: Args<'
 pub(super) fn caching(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let tracking = state.tracking.as_mut().ok_or(NOT_TRACKING)?;
     let (wanted, word, mode) = match &args.at(2).to_ascii_lowercase()[..] {
-        b"yes" => (Mode::OptIn, "YES", "OPTIN"),
-        b"no" => (Mode::OptOut, "NO", "OPTOUT"),
-        _ => return Err(SYNTAX.into()),
+        b"yes" => (TrackingMode::OptIn, "YES", "OPTIN"),
+        b"no" => (TrackingMode::OptOut, "NO", "OPTOUT"),
+        _ => return Err(SYNTAX_ERROR.into()),
     };
     if tracking.mode != wanted {
         let error = format!(
@@ -186,5 +186,5 @@ pub(super) fn caching(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -
         return Err(error.into());
     }
     tracking.has_caching_override = true;
-    Ok(state.ok())
+    Ok(state.reply_ok())
 }

@@ -13,7 +13,7 @@ pub(super) fn multi(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Ver
     }
     state.multi.queued =
         Some(Box::new(Transaction { database: state.modes.database, ..Transaction::default() }));
-    state.ok()
+    state.reply_ok()
 }
 
 pub(super) fn discard(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -21,7 +21,7 @@ pub(super) fn discard(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
         return state.fail("ERR DISCARD without MULTI");
     }
     gateway.cx.unwatch(&std::mem::take(&mut state.multi.watched));
-    state.ok()
+    state.reply_ok()
 }
 
 pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
@@ -30,8 +30,8 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let admitted = if transaction.is_aborted {
         Err(state.fail(EXECABORT))
     } else {
-        transaction.seal(&state.multi.watched, || cx.any_slot(state.mode()));
-        router.admit(cx, state, command, transaction.work.summary())
+        transaction.prepare_exec(&state.multi.watched, || cx.keyless_call_slot(state.mode()));
+        router.admit(cx, state, command, transaction.keyed_work.summary())
     };
     if admitted == Err(Verdict::Wait) {
         state.multi.queued = Some(transaction);
@@ -39,8 +39,9 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     }
     let watched = std::mem::take(&mut state.multi.watched);
     let plan = admitted.inspect_err(|_| cx.unwatch(&watched))?;
-    let mut work = (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.work));
-    let is_in_doubt = !watched.is_empty() || transaction.publishes;
+    let mut work =
+        (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.keyed_work));
+    let is_in_doubt = !watched.is_empty() || transaction.has_publish;
     let goes_first = is_in_doubt || transaction.keyless.is_empty();
     // If the transaction's call is sent later, it is counted as its first command then, so do not count that command twice.
     for id in transaction.command_ids.iter().skip((!goes_first).into()) {
@@ -56,8 +57,8 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         }
         return Ok(verdict);
     }
-    state.reply(|writer| writer.array(transaction.count));
-    if transaction.count > 0 {
+    state.reply(|writer| writer.array(transaction.command_count));
+    if transaction.command_count > 0 {
         // The fallback to `command` is never used, because a transaction without keys sends no call.
         let first = transaction.command_ids.first().map_or(command, |id| id.command().container());
         let calls =

@@ -16,20 +16,20 @@ use sunstar_client::Reply;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{AccessMode, ExecReply, Step, Steps, WATCHED_BYTES_MAX, WatchedKey, Watchlist};
-use crate::protocol::{Args, CallResult, Failure, KeyError, NO_MEMORY, UNREADABLE, Verdict, keys};
+use crate::protocol::{Args, BAD_REPLY, CallResult, Failure, KeyError, OOM_ERROR, Verdict, keys};
 use crate::routing::MultiStep;
 
 /// The maximum bytes of watched keys that are exempt from the memory budget.
 const UNBUDGETED_BYTES_MAX: usize = 192 << 10;
 
 /// The two kinds of step of a `WATCH`: reading the version tokens, and marking the missing keys.
-const READ: u32 = 0;
+const READ_STEP: u32 = 0;
 
-const MARK: u32 = 1;
+const MARK_STEP: u32 = 1;
 
 pub(super) fn unwatch(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.cx.unwatch(&mem::take(&mut state.multi.watched));
-    state.ok()
+    state.reply_ok()
 }
 
 pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -45,9 +45,9 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     let watched = state.multi.watched.first().into_iter().map(|watched| &watched.key[..]);
     let refusal = match keys::slot_of(watched.chain(args.iter_from(1))) {
         Ok(found) => {
-            gateway.cx.moved(state, found.expect("there is one at least").1, AccessMode::Write)
+            gateway.cx.redirect(state, found.expect("there is one at least").1, AccessMode::Write)
         }
-        Err(KeyError::CrossSlot) if state.mode().forwards() => None,
+        Err(KeyError::CrossSlot) if state.mode().proxies() => None,
         Err(unfit) => Some(unfit.text().into_owned()),
     };
     if let Some(refusal) = refusal {
@@ -65,19 +65,19 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
     }
     if watched.bytes + bytes > UNBUDGETED_BYTES_MAX {
-        if !gateway.cx.budget.admits(2 * bytes) {
-            return gateway.cx.reject(state, command, NO_MEMORY);
+        if !gateway.cx.budget.can_fit(2 * bytes) {
+            return gateway.cx.reject(state, command, OOM_ERROR);
         }
-        watched.charge(bytes, &gateway.cx.budget);
+        watched.charge_memory(bytes, &gateway.cx.budget);
     }
     if new.is_empty() {
-        return state.ok();
+        return state.reply_ok();
     }
     let watching = PendingWatch { versions: new.clone() };
     gateway.begin_multi_step(state, AccessMode::Exclusive, watching, |steps| {
         for (slot, signs) in new {
             let keys = signs.iter().map(|(key, _)| &key[..]);
-            steps.read(Step { slot, tag: READ }, iter::once(&b"VERSION"[..]).chain(keys));
+            steps.read(Step { slot, tag: READ_STEP }, iter::once(&b"VERSION"[..]).chain(keys));
         }
     })
 }
@@ -85,7 +85,6 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
 /// Watched keys, each with its version token once the group has returned it.
 type KeyVersions = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// A `WATCH` in flight.
 #[derive(Debug)]
 struct PendingWatch {
     versions: BTreeMap<Slot, KeyVersions>,
@@ -98,7 +97,7 @@ impl MultiStep for PendingWatch {
         outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(UNREADABLE) };
+        let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(BAD_REPLY) };
         let signs = self.versions.get_mut(&step.slot).expect("it was asked");
         let unknown = signs.iter_mut().filter(|(_, sign)| sign.is_none());
         for ((_, sign), found) in unknown.zip(found) {
@@ -112,9 +111,12 @@ impl MultiStep for PendingWatch {
         let unknown = signs.iter().filter(|(_, sign)| sign.is_none());
         let mut unknown = unknown.map(|(key, _)| &key[..]).peekable();
         match unknown.peek() {
-            Some(_) if step.tag == MARK => return Err(UNREADABLE),
+            Some(_) if step.tag == MARK_STEP => return Err(BAD_REPLY),
             Some(_) => {
-                steps.write(Step { tag: MARK, ..step }, iter::once(&b"WATCH"[..]).chain(unknown));
+                steps.write(
+                    Step { tag: MARK_STEP, ..step },
+                    iter::once(&b"WATCH"[..]).chain(unknown),
+                );
             }
             None => {}
         }

@@ -6,11 +6,11 @@ use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
-use sunstar_txn::envelope::without_once;
-use sunstar_txn::guests::JOIN;
+use sunstar_txn::envelope::strip_once_envelope;
+use sunstar_txn::guests::JOIN_STEP;
 use sunstar_wire::resp::{Protocol, Writer};
 
-use crate::protocol::{STOPPING, Shared};
+use crate::protocol::{SHUTDOWN_ERROR, SharedBytes};
 
 /// How long past its own timeout a command waits for a majority.
 pub(crate) const OUTAGE_WAIT_MAX: Micros = Micros::from_secs(30);
@@ -18,7 +18,7 @@ pub(crate) const OUTAGE_WAIT_MAX: Micros = Micros::from_secs(30);
 /// The limit on consecutive out-of-memory rejections of a wait, which others' writes in the same frame may cause.
 const OOM_REJECTIONS_MAX: u32 = 16;
 
-/// A blocking command as its group knows it: by slot and ID.
+/// A blocking command that waits in a group, with the slot and wait ID that identify it there.
 #[derive(Debug)]
 pub(crate) struct GroupWait {
     pub(crate) slot: Slot,
@@ -31,8 +31,7 @@ pub(crate) struct GroupWait {
 #[derive(Debug)]
 pub(crate) struct BlockedCommand {
     pub(crate) wait: GroupWait,
-    /// The ticket of the step in flight.
-    pub(crate) ticket: usize,
+    pub(crate) step_ticket: usize,
     /// Whether the group has answered that the command waits.
     pub(crate) has_waited: bool,
     /// How many steps in a row were refused for lack of memory.
@@ -41,15 +40,14 @@ pub(crate) struct BlockedCommand {
     /// The gateway takes the wait over if its keys turn out to be in several groups.
     pub(crate) may_split: bool,
     /// The encoded queue position, if a client that waits on several groups has joined the queue of one key.
-    pub(crate) rank: Option<Vec<u8>>,
+    pub(crate) queue_rank: Option<Vec<u8>>,
 }
 
-/// Why a wait is cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cancel {
     Timeout,
     Error,
-    Denied,
+    PermissionDenied,
     Stopping,
 }
 
@@ -59,29 +57,29 @@ impl Cancel {
         match self {
             Self::Timeout => None,
             Self::Error => Some("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
-            Self::Denied => {
+            Self::PermissionDenied => {
                 Some("NOPERM No permissions to access a key, or to run the command, any longer")
             }
-            Self::Stopping => Some(STOPPING),
+            Self::Stopping => Some(SHUTDOWN_ERROR),
         }
     }
 }
 
 /// The outcome of one step of a wait in a group.
-pub(crate) enum Progress {
+pub(crate) enum WaitStep {
     Waiting,
     Cancelled,
     Replied {
-        reply: Shared,
+        reply: SharedBytes,
         is_saved: bool,
     },
-    /// The group has no record of the wait any more.
+    /// The group no longer has a record of the blocking command.
     RecordMissing,
     Rejected(Rejection),
-    Unknown,
+    UnknownOutcome,
 }
 
-impl Progress {
+impl WaitStep {
     pub(crate) fn from_outcome(outcome: &Outcome<'_>) -> Self {
         match *outcome {
             Outcome::Applied(it) if it.value.starts_with(b"+WAITING") => Self::Waiting,
@@ -94,7 +92,7 @@ impl Progress {
                 is_saved: it.number == Applied::SERVED,
             },
             Outcome::Rejected(rejection) => Self::Rejected(rejection),
-            Outcome::Unknown(_) => Self::Unknown,
+            Outcome::Unknown(_) => Self::UnknownOutcome,
         }
     }
 }
@@ -107,8 +105,8 @@ impl GroupWait {
     /// The command's own timeout; `None` if it waits for ever.
     pub(crate) fn timeout(&self) -> Option<Micros> {
         let call = arguments_of(&self.command)?;
-        let args = without_once(unscoped(&call));
-        let (text, unit) = match Command::by_call(args.first()?)?.id {
+        let args = strip_once_envelope(unscoped(&call));
+        let (text, unit) = match Command::by_name(args.first()?)?.id {
             Id::BLMPOP | Id::BZMPOP => (args.get(1)?, 1e6),
             Id::XREAD | Id::XREADGROUP => {
                 (&args.windows(2).find(|it| it[0].eq_ignore_ascii_case(b"BLOCK"))?[1], 1e3)
@@ -122,12 +120,11 @@ impl GroupWait {
 }
 
 impl BlockedCommand {
-    /// The call of the wait's next step.
     pub(crate) fn next_call(&self) -> Vec<u8> {
         let GroupWait { id, command, .. } = &self.wait;
-        match (self.has_waited, &self.rank, self.cancel) {
+        match (self.has_waited, &self.queue_rank, self.cancel) {
             (false, Some(seat), _) => {
-                [&call_of([b"BLOCK", JOIN, id.as_bytes(), seat])[..], command].concat()
+                [&call_of([b"BLOCK", JOIN_STEP, id.as_bytes(), seat])[..], command].concat()
             }
             (false, None, _) => self.wait.step_call("START"),
             (true, _, Some(_)) => self.wait.step_call("CANCEL"),
@@ -136,12 +133,12 @@ impl BlockedCommand {
     }
 
     /// Whether a cross-group wait was cancelled in, or not admitted to, one key's queue. It then continues at the gateway.
-    pub(crate) fn is_queue_join_rejected(&self, progress: &Progress) -> bool {
-        self.rank.is_some()
+    pub(crate) fn is_queue_join_rejected(&self, progress: &WaitStep) -> bool {
+        self.queue_rank.is_some()
             && match progress {
-                Progress::Cancelled => true,
-                Progress::Rejected(_) => !self.has_waited,
-                Progress::Replied { reply, is_saved } => {
+                WaitStep::Cancelled => true,
+                WaitStep::Rejected(_) => !self.has_waited,
+                WaitStep::Replied { reply, is_saved } => {
                     !self.has_waited && !is_saved && reply.starts_with(b"-")
                 }
                 _ => false,
@@ -166,11 +163,11 @@ impl BlockedCommand {
     }
 
     /// Records a step's outcome, and returns whether another step follows.
-    pub(crate) const fn record_outcome(&mut self, progress: &Progress) -> bool {
+    pub(crate) const fn record_outcome(&mut self, progress: &WaitStep) -> bool {
         match progress {
-            Progress::Waiting => (self.has_waited, self.oom_rejections) = (true, 0),
-            Progress::Rejected(Rejection::MemoryFull) => self.oom_rejections += 1,
-            Progress::Rejected(rejection) if rejection.is_outage() => {
+            WaitStep::Waiting => (self.has_waited, self.oom_rejections) = (true, 0),
+            WaitStep::Rejected(Rejection::MemoryFull) => self.oom_rejections += 1,
+            WaitStep::Rejected(rejection) if rejection.is_outage() => {
                 return match self.cancel {
                     None => true,
                     Some(ending) => self.has_waited && !matches!(ending, Cancel::Stopping),

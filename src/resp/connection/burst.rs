@@ -13,7 +13,7 @@ use super::pending::{HeldMessage, Pending};
 use super::queue::{IN_FLIGHT_COMMANDS_MAX, Queue, Reason};
 use super::replies::Replies;
 use crate::plan::{
-    Access, AccessMode, AccessSet, Call, Order, Plan, Route, Routing, Sharing, Traits,
+    Access, AccessMode, AccessSet, CallKind, Order, Plan, Route, Routing, Sharing, Traits,
 };
 
 /// The maximum writes in a connection's first pipelined batch. The limit doubles while replies are small.
@@ -28,7 +28,6 @@ const BATCH_READS_MAX: usize = 128;
 /// The target size in bytes of a pipelined batch's replies, as estimated from the previous batch.
 const REPLY_BYTES_TARGET: usize = 1 << 20;
 
-/// The maximum bytes that are preallocated for replies.
 const PREALLOCATED_BYTES_MAX: usize = 16 << 10;
 
 /// The commands of a connection that are in flight together.
@@ -36,8 +35,7 @@ const PREALLOCATED_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct PipelineBatch {
     /// The number of commands that have not completed.
     pub(crate) in_flight: usize,
-    /// The slots that the batch's commands read and write.
-    pub(crate) accessed: AccessSet,
+    pub(crate) used_slots: AccessSet,
     pub(crate) logged_reads: LoggedReads,
     pub(crate) pacing: ClientPacing,
     /// The arguments of the batch's commands, for the slow log.
@@ -50,18 +48,15 @@ pub(crate) struct PipelineBatch {
     pub(crate) queue: Option<Box<Queue>>,
     /// The `PUBLISH` commands that wait for the rest of the pipelined batch. They count as in flight.
     pub(crate) held_publishes: Vec<HeldMessage>,
-    /// How the commands in flight are routed.
     pub(super) routing: Routing,
     /// The value of `routing()` once all commands have completed, which records whether the batch spanned several groups.
     idle_routing: Routing,
     /// The number of the batch's commands whose slot differs from that of its first command.
     other_slot_count: usize,
-    /// The slot and access mode of the first command.
     first_access: Access,
-    /// The size in bytes of the batch's replies so far.
     reply_bytes: usize,
     /// The bytes to preallocate for this batch's replies: the size of the previous batch's replies, up to a limit.
-    reserve_bytes: usize,
+    reply_capacity: usize,
     /// The current limit on reads in one pipelined batch; `writes_max` is the limit on writes.
     reads_max: usize,
     writes_max: usize,
@@ -71,7 +66,7 @@ impl Default for PipelineBatch {
     fn default() -> Self {
         Self {
             in_flight: 0,
-            accessed: AccessSet::default(),
+            used_slots: AccessSet::default(),
             logged_reads: LoggedReads::default(),
             pacing: ClientPacing::default(),
             logged_args: InFlightArgs::default(),
@@ -84,7 +79,7 @@ impl Default for PipelineBatch {
             first_access: AccessMode::Exclusive.into(),
             other_slot_count: 0,
             reply_bytes: 0,
-            reserve_bytes: 0,
+            reply_capacity: 0,
             reads_max: INITIAL_READS_MAX,
             writes_max: INITIAL_WRITES_MAX,
         }
@@ -118,40 +113,40 @@ impl PipelineBatch {
 
     /// Whether a command that is sent at once may join the commands in flight.
     #[inline]
-    pub(super) fn accepts(&self, reach: Access) -> bool {
+    pub(super) fn can_add(&self, reach: Access) -> bool {
         self.in_flight == 0
             || self.routing == Routing::Direct
                 && self.has_capacity(reach.mode)
                 && (self.order == Order::None || self.keeps_order(reach))
-                && self.accessed.allows(self.ordering_access(reach))
+                && self.used_slots.allows(self.ordering_access(reach))
     }
 
     /// Admits planned work to the commands in flight, or returns `None` if it must wait for them to complete.
     /// `reads_anywhere`: the client has sent `READONLY`.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(super) fn admit(
+    pub(super) fn admit_plan(
         &mut self,
         plan: Plan,
         traits: Traits,
         reads_anywhere: bool,
     ) -> Option<Plan> {
-        let is_plain = plan.route == Route::OneGroup(Call::Plain);
+        let is_plain = plan.route == Route::OneGroup(CallKind::Plain);
         let joins = if plan.route == Route::LockedBatch || plan.is_pipelined() {
             // The planner has checked that the commands in flight use the same route as this one.
             self.in_flight == 0
-                || self.has_capacity(plan.access.mode) && !self.accessed.is_exclusive()
+                || self.has_capacity(plan.access.mode) && !self.used_slots.is_exclusive()
         } else {
-            self.accepts(plan.effective_access())
+            self.can_add(plan.effective_access())
         };
         if let Some(slot) = plan.access.slot.filter(|_| is_plain && !plan.is_exclusive) {
             // Do not log a `READONLY` read in anticipation of writes: its slot may be led by another node, so no write
             // can follow.
             let saves_round = !joins || self.logged_reads.expects_writes && !reads_anywhere;
-            let logged = AccessMode::LoggedRead.on(slot);
+            let logged = AccessMode::LoggedRead.on_slot(slot);
             if plan.access.mode == AccessMode::Write {
                 self.logged_reads.saw_write_after_read |= self.has_read_of_slot(slot);
-            } else if saves_round && !traits.contains(Traits::UNLOGGED) && self.accepts(logged) {
+            } else if saves_round && !traits.contains(Traits::UNLOGGED) && self.can_add(logged) {
                 return Some(Plan { access: logged, ..plan });
             }
         }
@@ -165,8 +160,8 @@ impl PipelineBatch {
     #[inline(never)]
     fn record_deferred(&mut self, plan: Plan, traits: Traits) {
         let is_direct = self.routing == Routing::Direct;
-        let is_elsewhere = if plan.route == Route::OneGroup(Call::Plain) {
-            is_direct && self.first_access.target.is_some() && !self.keeps_order(plan.access)
+        let is_elsewhere = if plan.route == Route::OneGroup(CallKind::Plain) {
+            is_direct && self.first_access.call_slot.is_some() && !self.keeps_order(plan.access)
         } else {
             let is_script = traits & (Traits::ANY_KEYS | Traits::TRANSACTION) == Traits::ANY_KEYS;
             is_script && !(is_direct && self.keeps_order(plan.effective_access()))
@@ -176,23 +171,22 @@ impl PipelineBatch {
         }
     }
 
-    /// Records that the client's pipeline has needed several groups.
     pub(crate) const fn mark_multi_group(&mut self) {
-        self.idle_routing = Routing::Scattered;
+        self.idle_routing = Routing::MultiGroup;
     }
 
     /// Records that newly started work shares a commit with the rest of its pipelined batch.
     pub(crate) const fn mark_shared_commit(&mut self, sharing: Sharing) {
-        let piggybacked = match (self.routing, sharing) {
-            (Routing::Merged { piggybacked }, Sharing::Piggybacked) => piggybacked + 1,
+        let single_group_tail = match (self.routing, sharing) {
+            (Routing::Merged { single_group_tail }, Sharing::Piggybacked) => single_group_tail + 1,
             _ => 0,
         };
-        self.routing = Routing::Merged { piggybacked };
+        self.routing = Routing::Merged { single_group_tail };
     }
 
     /// Whether the next command is chained to those in flight, so that the group stops at the first it cannot run.
     #[inline]
-    pub(crate) fn is_chained(&self) -> bool {
+    pub(crate) fn chains_next_command(&self) -> bool {
         self.order == Order::Group && self.in_flight > 0
     }
 
@@ -215,7 +209,7 @@ impl PipelineBatch {
         let Some(rejection) = self.logged_reads.retryable_rejection(pending, completion) else {
             return false;
         };
-        let slot = pending.access.target.unwrap_or_default();
+        let slot = pending.access.call_slot.unwrap_or_default();
         self.queue.get_or_insert_default().requeue(*pending, slot, Reason::Refused(rejection));
         true
     }
@@ -235,14 +229,16 @@ impl PipelineBatch {
     /// Whether a read is in flight that a write to `slot` must be ordered after.
     fn has_read_of_slot(&self, slot: Slot) -> bool {
         self.in_flight > 0
-            && self.accessed.is_read(self.ordering_access(AccessMode::Write.on(slot)).slot)
+            && self.used_slots.is_read(self.ordering_access(AccessMode::Write.on_slot(slot)).slot)
     }
 
     const fn has_capacity(&self, way: AccessMode) -> bool {
         match way {
-            AccessMode::Read | AccessMode::LoggedRead => self.accessed.reads() < self.reads_max,
+            AccessMode::Read | AccessMode::LoggedRead => {
+                self.used_slots.read_count() < self.reads_max
+            }
             AccessMode::Write | AccessMode::Exclusive => {
-                self.accessed.count(AccessMode::Write) < self.writes_max
+                self.used_slots.count(AccessMode::Write) < self.writes_max
             }
         }
     }
@@ -253,7 +249,7 @@ impl PipelineBatch {
         if self.order == Order::Slot {
             return self.first_access.slot.is_some() && self.first_access.slot == reach.slot;
         }
-        let (Some(first), Some(target)) = (self.first_access.target, reach.target) else {
+        let (Some(first), Some(target)) = (self.first_access.call_slot, reach.call_slot) else {
             return false;
         };
         self.shard_map.as_ref().is_none_or(|map| map.group_of(first) == map.group_of(target))
@@ -261,7 +257,7 @@ impl PipelineBatch {
 
     fn ordering_access(&self, reach: Access) -> Access {
         let is_alike = self.order == Order::Group && reach.slot.is_some();
-        if is_alike { reach.mode.on(Slot::default()) } else { reach }
+        if is_alike { reach.mode.on_slot(Slot::default()) } else { reach }
     }
 
     pub(super) fn add(&mut self, reach: Access) {
@@ -269,19 +265,19 @@ impl PipelineBatch {
             (self.first_access, self.other_slot_count, self.reply_bytes) = (reach, 0, 0);
             (self.routing, self.idle_routing) = (Routing::Direct, Routing::Empty);
             self.logged_args.clear();
-            self.accessed.clear();
+            self.used_slots.clear();
         } else {
             if self.routing == Routing::Locked && !self.keeps_order(reach) {
                 self.mark_multi_group();
             }
-            self.other_slot_count += usize::from(reach.target != self.first_access.target);
+            self.other_slot_count += usize::from(reach.call_slot != self.first_access.call_slot);
         }
-        self.accessed.add(self.ordering_access(reach));
+        self.used_slots.add(self.ordering_access(reach));
         self.in_flight += 1;
     }
 
     /// How many commands in flight are kept in order between slots.
-    pub(crate) fn ordered_across_slots(&self) -> usize {
+    pub(crate) fn cross_slot_ordered_count(&self) -> usize {
         if self.other_slot_count > 0 && self.order != Order::None { self.in_flight } else { 0 }
     }
 
@@ -293,7 +289,7 @@ impl PipelineBatch {
     ) {
         self.in_flight -= 1;
         if replies.out.is_empty() {
-            replies.out.reserve(self.reserve_bytes);
+            replies.out.reserve(self.reply_capacity);
         }
         self.reply_bytes += fill(replies);
         if self.in_flight == 0 {
@@ -301,7 +297,7 @@ impl PipelineBatch {
             self.reply_bytes += replies.queued_bytes;
             self.end();
             if replies.shrink(INITIAL_WRITES_MAX) {
-                self.accessed = AccessSet::default();
+                self.used_slots = AccessSet::default();
             }
         }
     }
@@ -309,15 +305,15 @@ impl PipelineBatch {
     /// Ends the batch, and raises the next batch's limits unless replies were large. Large replies are blamed on any reads.
     fn end(&mut self) {
         self.queue = None;
-        self.reserve_bytes = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
-        let reads = self.accessed.reads();
-        let count = if reads == 0 { self.accessed.count(AccessMode::Write) } else { reads };
+        self.reply_capacity = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
+        let reads = self.used_slots.read_count();
+        let count = if reads == 0 { self.used_slots.count(AccessMode::Write) } else { reads };
         let mean = self.reply_bytes / count.max(1);
         let fits = REPLY_BYTES_TARGET / mean.max(1);
         if reads > 0 {
             self.reads_max = (self.reads_max * 2).min(fits).clamp(1, BATCH_READS_MAX);
         }
-        if reads == 0 || self.accessed.count(AccessMode::LoggedRead) > 0 {
+        if reads == 0 || self.used_slots.count(AccessMode::LoggedRead) > 0 {
             self.writes_max = (self.writes_max * 2).min(fits).clamp(1, IN_FLIGHT_COMMANDS_MAX);
         }
         self.logged_reads.end_batch((reads > 0).then_some(mean));

@@ -30,7 +30,6 @@ pub(crate) struct Client {
 /// Whether a client's commands so far show that it uses the node as a Sentinel or as a data server.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SentinelUsage {
-    /// The client has sent `SENTINEL`.
     pub(crate) has_asked_sentinel: bool,
     /// The client has sent a command that StackExchange.Redis sends only to data servers. That library starts Sentinel
     /// and data connections with `SENTINEL MASTERS`, but only the latter with `CLIENT` and `CONFIG`.
@@ -85,7 +84,6 @@ impl Client {
     }
 }
 
-/// A connection's authentication state.
 #[derive(Debug)]
 pub(crate) struct Auth {
     /// The connection's user; `None` until the client has given a password, if one is needed.
@@ -99,13 +97,12 @@ pub(crate) struct Auth {
 /// The per-connection options that a client has set. `RESET` restores the defaults.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each has a command of its own")]
-pub(crate) struct Modes {
+pub(crate) struct ClientModes {
     pub(crate) database: u8,
     pub(crate) read_only: bool,
     pub(crate) no_evict: bool,
     pub(crate) no_touch: bool,
     /// The client has sent `REPLCONF rdb-only 1`, so `SYNC` sends a file and no changes after it.
     pub(crate) rdb_only: bool,
-    /// The client has sent `MONITOR`.
     pub(crate) is_monitor: bool,
 }

@@ -13,13 +13,13 @@ use sunstar_base::limits::DATABASES;
 
 use super::listing::flags_of;
 use super::state::Connection;
-use crate::protocol::{Args, SYNTAX};
+use crate::protocol::{Args, SYNTAX_ERROR};
 
 /// The letters of `FLAGS`, including those that no connection has here.
-const FLAGS: &str = "ABEIMNOPRSTUbcdeirtux";
+const FLAG_LETTERS: &str = "ABEIMNOPRSTUbcdeirtux";
 
 /// The only capability letter that the `CAPA` filter accepts.
-const REDIRECT: &str = "r";
+const REDIRECT_CAPABILITY: &str = "r";
 
 /// Selects the clients that meet all of its criteria.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl Filter {
     }
 
     /// Parses the filter of a `CLIENT LIST` or `KILL`, which the client with the ID `me` has sent.
-    pub(crate) fn read(args: Args<'_>, me: u64, users: &Users) -> Result<Self, String> {
+    pub(crate) fn parse(args: Args<'_>, me: u64, users: &Users) -> Result<Self, String> {
         let kills = args.is(1, "kill");
         let (mut filter, mut rest) =
             (Self { criteria: Vec::new(), skipped_id: kills.then_some(me) }, args.skip(2));
@@ -71,11 +71,11 @@ impl Filter {
                     length = 1 + ids.len();
                     filter.require(Criterion::Ids(ids.into_iter().collect()), must_hold);
                 }
-                _ => filter.require(Criterion::read(&option, rest.at(1), users)?, must_hold),
+                _ => filter.require(Criterion::parse(&option, rest.at(1), users)?, must_hold),
             }
             rest = rest.skip(length);
         }
-        if rest.len() == 0 { Ok(filter) } else { Err(SYNTAX.to_owned()) }
+        if rest.len() == 0 { Ok(filter) } else { Err(SYNTAX_ERROR.to_owned()) }
     }
 
     fn require(&mut self, criterion: Criterion, must_hold: bool) {
@@ -84,7 +84,6 @@ impl Filter {
         self.criteria.push((criterion, must_hold));
     }
 
-    /// Whether the filter names particular clients, by ID or address.
     pub(crate) fn has_id_or_address(&self) -> bool {
         self.criteria
             .iter()
@@ -100,7 +99,7 @@ impl Filter {
 
 impl Criterion {
     /// Parses one criterion. `option` is in upper case, and may begin with `NOT-`.
-    fn read(option: &str, value: &[u8], users: &Users) -> Result<Self, String> {
+    fn parse(option: &str, value: &[u8], users: &Users) -> Result<Self, String> {
         let (name, text) =
             (option.strip_prefix("NOT-").unwrap_or(option), String::from_utf8_lossy(value));
         let letters = |known: &str| {
@@ -127,11 +126,11 @@ impl Criterion {
             "LIB-NAME" => Self::Library(value.to_vec()),
             "LIB-VER" => Self::LibraryVersion(value.to_vec()),
             "DB" => Self::Database(read_database(option, value)?),
-            "FLAGS" => Self::Flags(letters(FLAGS)?),
-            "CAPA" => Self::Capabilities(letters(REDIRECT)?),
+            "FLAGS" => Self::Flags(letters(FLAG_LETTERS)?),
+            "CAPA" => Self::Capabilities(letters(REDIRECT_CAPABILITY)?),
             "MAXAGE" if name == option => Self::AgeSecondsMin(read_seconds("maxage", value)?),
             "IDLE" if name == option => Self::IdleSecondsMin(read_seconds("idle", value)?),
-            _ => return Err(SYNTAX.to_owned()),
+            _ => return Err(SYNTAX_ERROR.to_owned()),
         })
     }
 
@@ -153,7 +152,9 @@ impl Criterion {
             Self::LibraryVersion(name) => is_called(&client.library_version, name),
             Self::Database(database) => *database == connection.modes.database,
             Self::Flags(letters) => letters.chars().all(|it| flags_of(connection).contains(it)),
-            Self::Capabilities(letters) => letters != REDIRECT || client.supports_redirect,
+            Self::Capabilities(letters) => {
+                letters != REDIRECT_CAPABILITY || client.supports_redirect
+            }
             Self::AgeSecondsMin(seconds) => connection.age(now) >= *seconds,
             Self::IdleSecondsMin(seconds) => connection.idle_time(now) >= *seconds,
         }

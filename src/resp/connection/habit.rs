@@ -2,7 +2,7 @@
 
 use sunstar_base::{Micros, Time};
 
-/// The minimum score at which a client is expected to send its next pipeline at once. Scores are capped at twice this.
+/// The `closed_loop_score` from which a client is expected to send pipelines back to back; half the maximum score.
 const CLOSED_LOOP_SCORE: u8 = 3;
 
 /// The longest delay between a closed-loop client's replies and its next pipeline.
@@ -35,8 +35,7 @@ impl ClientPacing {
     pub(crate) fn record_batch_end(&mut self, now: Time, began: Time) -> Time {
         self.closed_loop_score =
             self.closed_loop_score.saturating_sub(self.input_deadline.is_some().into());
-        // The batch took at least two round trips, so a quarter of its time excludes clients that make a round trip in
-        // between.
+        // Allow a quarter of the batch's time (two round trips or more): too short for a client's own round trip.
         *self.input_deadline.insert(now + Micros(now.since(began).0 / 4).min(THINK_TIME_MAX))
     }
 

@@ -15,10 +15,9 @@ impl Connection {
         now.since(self.client.last_active).0 / 1_000_000
     }
 
-    /// Returns the client's line in `CLIENT LIST`.
-    pub(crate) fn describe(&self, now: Time) -> String {
+    pub(crate) fn client_list_line(&self, now: Time) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let [channels, patterns, shards] = self.subscriptions();
+        let [channels, patterns, shards] = self.subscription_counts();
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} \
              sub={channels} psub={patterns} ssub={shards} \
@@ -36,9 +35,9 @@ impl Connection {
             self.multi.watched.len(),
             self.input.backlog()
                 + self.input.long_command.as_ref().map_or(0, |long| long.memory_usage()),
-            self.input.query.capacity() - self.input.query.len(),
+            self.input.buffer.capacity() - self.input.buffer.len(),
             self.replies.out.len(),
-            self.replies.unsent_bytes + self.replies.chunked.len(),
+            self.replies.unsent_bytes + self.replies.chunked_output.len(),
             self.memory_usage() + size_of::<Connection>(),
             self.last_command.map_or("NULL", |called| called.name),
             text(self.user_name()),

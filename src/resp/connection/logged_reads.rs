@@ -32,23 +32,22 @@ pub(crate) struct LoggedReads {
     /// Whether the mean reply size of the last batch with reads exceeded [`REPLY_SIZE_MAX`].
     pub(crate) has_large_replies: bool,
     /// The state for retrying commands; present while a batch with logged reads is in flight.
-    pub(crate) fallback: Option<Box<RetryState>>,
+    pub(crate) retry_state: Option<Box<RetryState>>,
 }
 
 /// The state for retrying a pipelined batch without logged reads.
 #[derive(Debug, Default)]
 pub(crate) struct RetryState {
-    /// The raw commands as the client sent them.
-    pub(crate) bytes: Vec<u8>,
+    pub(crate) raw_commands: Vec<u8>,
     /// The slot and reply position of each command that may have been executed.
-    pub(super) executed: Vec<(Option<Slot>, u64)>,
+    pub(super) maybe_executed: Vec<(Option<Slot>, u64)>,
     /// Whether the retry has started, so that outcomes are final.
     pub(crate) is_retrying: bool,
 }
 
 impl LoggedReads {
     pub(super) fn memory_usage(&self) -> usize {
-        self.fallback.as_ref().map_or(0, |fallback| fallback.bytes.len())
+        self.retry_state.as_ref().map_or(0, |fallback| fallback.raw_commands.len())
     }
 
     /// Updates the heuristics when a batch ends. `reply_size`: the mean bytes per reply, if the batch had reads.
@@ -57,7 +56,7 @@ impl LoggedReads {
         if let Some(size) = reply_size {
             self.has_large_replies = size > REPLY_SIZE_MAX;
         }
-        self.fallback = None;
+        self.retry_state = None;
     }
 
     /// Stops logging reads, because no input is left. The next command may be a lone read, which must not cost a disk write.
@@ -72,7 +71,7 @@ impl LoggedReads {
         pending: &Pending,
         completion: &Completion<'_>,
     ) -> Option<Rejection> {
-        self.fallback.as_mut().filter(|it| !it.is_retrying)?.rejection(pending, completion)
+        self.retry_state.as_mut().filter(|it| !it.is_retrying)?.rejection(pending, completion)
     }
 }
 
@@ -96,7 +95,7 @@ impl RetryState {
                 }
             }
             _ => {
-                self.executed.push((pending.access.slot, pending.index));
+                self.maybe_executed.push((pending.access.slot, pending.index));
                 return None;
             }
         };
@@ -105,7 +104,7 @@ impl RetryState {
 
     /// Whether a later command that must follow `pending` may have been executed, so that `pending` cannot be repeated.
     pub(crate) fn is_overtaken(&self, pending: &Pending, order: Order) -> bool {
-        self.executed.iter().any(|&(slot, place)| {
+        self.maybe_executed.iter().any(|&(slot, place)| {
             (order != Order::None || slot == pending.access.slot) && place > pending.index
         })
     }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use sunstar_commands::Id;
 use sunstar_wire::resp::{Chunk, ProtocolError, StreamingParser};
 
-use crate::protocol::{Args, MemoryBudget, MemoryCharge, NO_MEMORY, Shared, VALUE_TOO_LARGE};
+use crate::protocol::{Args, MemoryBudget, MemoryCharge, OOM_ERROR, SharedBytes, VALUE_TOO_LARGE};
 
 pub(crate) const COMMAND_TOO_LARGE: &str =
     "ERR command exceeds maximum allowed size (client-query-buffer-limit)";
@@ -31,19 +31,18 @@ pub(crate) struct SizeLimits<'a> {
 /// A long command, from its first bytes until it is executed.
 #[derive(Debug)]
 pub(crate) enum LongCommand {
-    Arriving(StreamingParser, PartialArgs),
+    Receiving(StreamingParser, PartialArgs),
     Refused(StreamingParser),
-    Complete(Vec<Range<usize>>, Shared),
+    Complete(Vec<Range<usize>>, SharedBytes),
 }
 
-/// The arguments of a long command that have arrived so far.
 #[derive(Debug, Default)]
 pub(crate) struct PartialArgs {
     buffer: Vec<u8>,
     /// The range of each argument in `buffer`. The last one may reach beyond what has arrived.
     ranges: Vec<Range<usize>>,
     /// The memory budget's charge for the bytes received. Lengths that are merely announced are not charged.
-    charge: MemoryCharge,
+    memory_charge: MemoryCharge,
 }
 
 impl LongCommand {
@@ -56,8 +55,8 @@ impl LongCommand {
         let whole = found.iter_from(0).flat_map(|it| [Chunk::Length(it.len()), Chunk::Bytes(it)]);
         let mut collected = PartialArgs::default();
         let mut parts = whole.chain(passing.bytes_left().map(Chunk::Length));
-        match parts.try_for_each(|part| collected.add(part, false, bounds)) {
-            Ok(()) => (Self::Arriving(passing, collected), None),
+        match parts.try_for_each(|part| collected.add_chunk(part, false, bounds)) {
+            Ok(()) => (Self::Receiving(passing, collected), None),
             Err(refusal) => (Self::Refused(passing), Some(refusal)),
         }
     }
@@ -69,9 +68,10 @@ impl LongCommand {
         bounds: SizeLimits<'_>,
     ) -> Result<Option<&'static str>, ProtocolError> {
         match self {
-            Self::Arriving(passing, collected) => {
+            Self::Receiving(passing, collected) => {
                 while let Some(part) = passing.feed(bytes)? {
-                    if let Err(refusal) = collected.add(part, passing.arguments_left() == 0, bounds)
+                    if let Err(refusal) =
+                        collected.add_chunk(part, passing.arguments_left() == 0, bounds)
                     {
                         *self = Self::Refused(passing.clone());
                         return Ok(Some(refusal));
@@ -79,7 +79,7 @@ impl LongCommand {
                 }
                 if passing.is_finished() {
                     let PartialArgs { buffer, ranges, .. } = std::mem::take(collected);
-                    *self = Self::Complete(ranges, Shared::charged(buffer, bounds.budget));
+                    *self = Self::Complete(ranges, SharedBytes::with_budget(buffer, bounds.budget));
                 }
             }
             Self::Refused(passing) => *bytes = &bytes[passing.skip(bytes)?.0..],
@@ -90,7 +90,7 @@ impl LongCommand {
 
     pub(crate) fn memory_usage(&self) -> usize {
         match self {
-            Self::Arriving(_, collected) => collected.buffer.len(),
+            Self::Receiving(_, collected) => collected.buffer.len(),
             Self::Refused(_) => 0,
             Self::Complete(_, buffer) => buffer.len(),
         }
@@ -99,7 +99,7 @@ impl LongCommand {
 
 impl PartialArgs {
     /// Adds a length or some bytes of an argument. `is_last`: no argument follows this one.
-    fn add(
+    fn add_chunk(
         &mut self,
         part: Chunk<'_>,
         is_last: bool,
@@ -122,8 +122,8 @@ impl PartialArgs {
         if end > bounds.command_max {
             return Err(COMMAND_TOO_LARGE);
         }
-        if !bounds.budget.admits(end - self.buffer.len()) {
-            return Err(NO_MEMORY);
+        if !bounds.budget.can_fit(end - self.buffer.len()) {
+            return Err(OOM_ERROR);
         }
         let length = self.buffer.len() + bytes.len();
         if length > self.buffer.capacity() && length > LAZY_GROWTH_BYTES_MAX {
@@ -133,10 +133,10 @@ impl PartialArgs {
                 // Reserving extra capacity is cheap, because pages that are never written use no physical memory.
                 _ => bounds.command_max.min(bounds.budget.limit).max(end),
             };
-            self.buffer.try_reserve_exact(most - self.buffer.len()).map_err(|_| NO_MEMORY)?;
+            self.buffer.try_reserve_exact(most - self.buffer.len()).map_err(|_| OOM_ERROR)?;
         }
         self.buffer.extend_from_slice(bytes);
-        self.charge = bounds.budget.charge(length + size_of_val(&self.ranges[..]));
+        self.memory_charge = bounds.budget.charge(length + size_of_val(&self.ranges[..]));
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use sunstar_wire::resp::{Protocol, ReadError, Reader, Token, Writer};
 
-use crate::protocol::{Rope, Shared};
+use crate::protocol::{Rope, SharedBytes};
 
 /// The size in bytes of the longest reply that is converted all at once.
 pub(crate) const SHORT_REPLY_BYTES_MAX: usize = 1 << 20;
@@ -14,13 +14,12 @@ pub(crate) const SHORT_REPLY_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct LongReply {
     protocol: Protocol,
     /// The bytes that need no conversion. They are sent before `unconverted`.
-    ready: VecDeque<Shared>,
+    ready_chunks: VecDeque<SharedBytes>,
     /// The rest of the reply, in the RESP3 form in which groups store it.
-    unconverted: VecDeque<Shared>,
+    unconverted: VecDeque<SharedBytes>,
     /// The aggregates that have begun, each with the number of its values that are still to come.
     open_aggregates: Vec<(ElementLayout, usize)>,
-    /// The total bytes in `ready` and `unconverted`.
-    remaining: usize,
+    bytes_left: usize,
     /// How many bytes at the reply's beginning were sent already, to probe a half-closed client.
     pub(crate) bytes_already_sent: usize,
 }
@@ -38,37 +37,36 @@ enum ElementLayout {
 impl LongReply {
     /// A long reply that is given in the RESP3 form in which groups store it.
     pub(crate) fn from_resp3(reply: Rope, protocol: Protocol) -> Self {
-        let remaining = reply.len();
-        Self { protocol, unconverted: reply.into_pieces().into(), remaining, ..Self::default() }
+        let bytes_left = reply.len();
+        Self { protocol, unconverted: reply.into_pieces().into(), bytes_left, ..Self::default() }
     }
 
-    /// A long reply that is one bulk string.
-    pub(crate) fn bulk(value: Shared) -> Self {
+    pub(crate) fn bulk(value: SharedBytes) -> Self {
         let head = format!("${}\r\n", value.len()).into_bytes();
         Self::from_encoded([head.into(), value, b"\r\n".to_vec().into()])
     }
 
     /// A long reply whose bytes are in the connection's protocol already.
-    pub(crate) fn from_encoded<const N: usize>(pieces: [Shared; N]) -> Self {
-        let remaining = pieces.iter().map(|piece| piece.len()).sum();
-        Self { ready: pieces.into(), remaining, ..Self::default() }
+    pub(crate) fn from_encoded<const N: usize>(pieces: [SharedBytes; N]) -> Self {
+        let bytes_left = pieces.iter().map(|piece| piece.len()).sum();
+        Self { ready_chunks: pieces.into(), bytes_left, ..Self::default() }
     }
 
     /// Roughly how many bytes are left to send; zero exactly at the reply's end.
-    pub(crate) const fn remaining(&self) -> usize {
-        self.remaining
+    pub(crate) const fn remaining_bytes(&self) -> usize {
+        self.bytes_left
     }
 
     /// Converts and takes out the reply's next part, of about `size` bytes.
     pub(crate) fn next_chunk(&mut self, size: usize) -> Result<Vec<u8>, ReadError> {
-        let mut part = Vec::with_capacity(size.min(self.remaining) + 64);
+        let mut part = Vec::with_capacity(size.min(self.bytes_left) + 64);
         while part.len() < size {
-            if let Some(piece) = self.ready.pop_front() {
+            if let Some(piece) = self.ready_chunks.pop_front() {
                 let count = piece.len().min(size - part.len());
                 part.extend_from_slice(&piece[..count]);
-                self.remaining -= count;
+                self.bytes_left -= count;
                 if count < piece.len() {
-                    self.ready.push_front(piece.slice(count..piece.len()));
+                    self.ready_chunks.push_front(piece.slice(count..piece.len()));
                 }
             } else if let Some(piece) = self.unconverted.pop_front() {
                 let count = self.convert(&piece, &mut part, size)?;
@@ -86,29 +84,29 @@ impl LongReply {
     /// Converts tokens until `part` is full or a string is too long for it. Returns the number of bytes consumed.
     fn convert(
         &mut self,
-        piece: &Shared,
+        piece: &SharedBytes,
         part: &mut Vec<u8>,
         size: usize,
     ) -> Result<usize, ReadError> {
         let mut reader = Reader::new(piece);
-        while reader.position() < piece.len() && part.len() < size && self.ready.is_empty() {
+        while reader.position() < piece.len() && part.len() < size && self.ready_chunks.is_empty() {
             let start = reader.position();
             let token = reader.token()?;
             let (bytes, mut writer) =
                 (&piece[start..reader.position()], Writer::new(part, self.protocol));
             if self.begin_value(token, &mut writer) {
-                self.remaining -= bytes.len();
+                self.bytes_left -= bytes.len();
                 continue;
             }
             match token {
                 Token::Bulk(_) if bytes.len() > size => {
-                    self.ready.push_back(piece.share(bytes));
+                    self.ready_chunks.push_back(piece.slice_ref(bytes));
                     continue;
                 }
                 Token::Bulk(_) | Token::Integer(_) => writer.encoded(bytes),
                 _ => writer.resp3(bytes)?,
             }
-            self.remaining -= bytes.len();
+            self.bytes_left -= bytes.len();
         }
         Ok(reader.position())
     }
@@ -195,7 +193,7 @@ mod tests {
                 let (mut whole, mut parts) = (Vec::new(), Vec::new());
                 rope.with_flat(|stored| convert(stored, protocol, &mut whole)).expect("a reply");
                 let mut reply = LongReply::from_resp3(rope.clone(), protocol);
-                while reply.remaining() > 0 {
+                while reply.remaining_bytes() > 0 {
                     parts.extend(reply.next_chunk(random.usize(1..90)).expect("a reply"));
                 }
                 assert_eq!(parts, whole, "seed {seed}");

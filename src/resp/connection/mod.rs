@@ -28,13 +28,13 @@ mod tries;
 mod wait_across;
 mod withheld;
 
-pub(crate) use blocked::{BlockedCommand, Cancel, GroupWait, OUTAGE_WAIT_MAX, Progress};
+pub(crate) use blocked::{BlockedCommand, Cancel, GroupWait, OUTAGE_WAIT_MAX, WaitStep};
 pub(crate) use burst::UnsentWork;
 pub(crate) use client::Client;
 pub(crate) use filter::Filter;
 pub(crate) use habit::ClientPhase;
 pub use input::READ_AHEAD_MAX;
-pub(crate) use input::SHORT_MAX;
+pub(crate) use input::SHORT_COMMAND_MAX;
 pub(crate) use long_command::{COMMAND_TOO_LARGE, LongCommand, SizeLimits};
 pub(crate) use long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 pub(crate) use notes::{LogArgs, is_secret};
@@ -47,7 +47,7 @@ pub use replies::UNREAD_MAX;
 pub(crate) use state::Connection;
 pub(crate) use subscriber::Subscriber;
 pub(crate) use tracking::{
-    Execution, Mode, StaleKeys, Tracking, TrackingOptions, prefix_of, write_invalidation,
+    Execution, StaleKeys, Tracking, TrackingMode, TrackingOptions, prefix_of, write_invalidation,
 };
 pub(crate) use tries::TIMED_OUT;
 pub(crate) use wait_across::{MultiWait, WaitPhase, Watcher};

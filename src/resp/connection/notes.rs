@@ -4,14 +4,13 @@ use sunstar_commands::Id;
 
 use crate::protocol::Args;
 
-/// The most arguments of one command that are logged.
-const ARGUMENTS_MAX: usize = 32;
+const LOGGED_ARGUMENTS_MAX: usize = 32;
 
 /// The most bytes of one argument that are logged.
 const ARGUMENT_BYTES_MAX: usize = 128;
 
 /// The approximate limit on the argument bytes kept for a connection's commands in flight. Beyond it, only names are kept.
-const TOTAL_BYTES_MAX: usize = 64 << 10;
+const KEPT_ARGS_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum buffer capacity in bytes that an idle connection retains.
 const IDLE_CAPACITY_MAX: usize = 512;
@@ -25,7 +24,7 @@ pub(crate) struct LogArgs(Vec<u8>);
 impl LogArgs {
     pub(crate) fn new(id: Id, args: Args<'_>) -> Self {
         let mut bytes = Vec::new();
-        encode_args(id, args, ARGUMENTS_MAX, &mut bytes);
+        encode_args(id, args, LOGGED_ARGUMENTS_MAX, &mut bytes);
         Self(bytes)
     }
 
@@ -50,33 +49,34 @@ pub(crate) struct InFlightArgs {
     /// The encoded `LogArgs` of all commands.
     bytes: Vec<u8>,
     /// The previous batch's command and byte counts, used to preallocate for the next.
-    previous_size: (usize, usize),
+    previous_batch_size: (usize, usize),
 }
 
 impl InFlightArgs {
-    /// Forgets commands that are done.
+    /// Discards the recorded arguments, once their commands have completed.
     pub(super) fn clear(&mut self) {
-        let previous_size = (self.offsets_by_position.len(), self.bytes.len());
+        let previous_batch_size = (self.offsets_by_position.len(), self.bytes.len());
         if self.bytes.capacity() > IDLE_CAPACITY_MAX {
-            *self = Self { previous_size, ..Self::default() };
+            *self = Self { previous_batch_size, ..Self::default() };
         }
         self.offsets_by_position.clear();
         self.bytes.clear();
     }
 
-    /// Records the arguments of the command whose reply position is `place`.
     pub(super) fn add(&mut self, place: u64, id: Id, args: Args<'_>) {
         if self.offsets_by_position.is_empty() {
-            self.offsets_by_position.reserve(self.previous_size.0);
-            self.bytes.reserve(self.previous_size.1);
+            self.offsets_by_position.reserve(self.previous_batch_size.0);
+            self.bytes.reserve(self.previous_batch_size.1);
         }
         self.offsets_by_position.push((place, self.bytes.len()));
-        let shown =
-            if self.bytes.len() < TOTAL_BYTES_MAX { ARGUMENTS_MAX } else { 2.min(args.len()) };
+        let shown = if self.bytes.len() < KEPT_ARGS_BYTES_MAX {
+            LOGGED_ARGUMENTS_MAX
+        } else {
+            2.min(args.len())
+        };
         encode_args(id, args, shown, &mut self.bytes);
     }
 
-    /// Returns the recorded arguments of the command whose reply position is `place`.
     pub(crate) fn get(&self, place: u64) -> Option<LogArgs> {
         let at = self.offsets_by_position.binary_search_by_key(&place, |&(place, _)| place).ok()?;
         let end =
@@ -140,24 +140,24 @@ mod tests {
         look(sunstar_commands::Command::named(args.at(0)).expect("a command").id, args)
     }
 
-    fn texts(note: &LogArgs) -> Vec<String> {
+    fn arg_texts(note: &LogArgs) -> Vec<String> {
         note.arguments().into_iter().map(|bytes| String::from_utf8(bytes).expect("text")).collect()
     }
 
     #[test]
     fn long_commands_are_truncated() {
         let long = format!("SET k {}\n", "x".repeat(130));
-        let shown = with_args(&long, |id, args| texts(&LogArgs::new(id, args)));
+        let shown = with_args(&long, |id, args| arg_texts(&LogArgs::new(id, args)));
         assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
         let mut notes = InFlightArgs::default();
         with_args(&long, |id, args| notes.add(7, id, args));
-        assert_eq!(texts(&notes.get(7).expect("it was noted")), shown);
+        assert_eq!(arg_texts(&notes.get(7).expect("it was noted")), shown);
         let many = with_args(&format!("DEL{}\n", " k".repeat(40)), |id, args| {
-            texts(&LogArgs::new(id, args))
+            arg_texts(&LogArgs::new(id, args))
         });
         assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
         assert_eq!(
-            with_args(&format!("DEL{}\n", " k".repeat(31)), |id, args| texts(&LogArgs::new(
+            with_args(&format!("DEL{}\n", " k".repeat(31)), |id, args| arg_texts(&LogArgs::new(
                 id, args
             ))
             .len()),
@@ -168,10 +168,10 @@ mod tests {
     #[test]
     fn passwords_are_redacted() {
         let shown = with_args("HELLO 3 AUTH me secret SETNAME x\n", |id, args| {
-            texts(&LogArgs::new(id, args))
+            arg_texts(&LogArgs::new(id, args))
         });
         assert_eq!(shown.join(" "), "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
-        let shown = with_args("AUTH secret\n", |id, args| texts(&LogArgs::new(id, args)));
+        let shown = with_args("AUTH secret\n", |id, args| arg_texts(&LogArgs::new(id, args)));
         assert_eq!(shown, ["AUTH", "(redacted)"]);
     }
 
@@ -183,8 +183,11 @@ mod tests {
             with_args(&line, |id, args| notes.add(place, id, args));
         }
         assert!(notes.bytes.len() < 5_000 * 50, "{}", notes.bytes.len());
-        assert_eq!(texts(&notes.get(5).expect("the first"))[1], "k");
-        assert_eq!(texts(&notes.get(5_004).expect("the last")), ["SET", "... (2 more arguments)"]);
+        assert_eq!(arg_texts(&notes.get(5).expect("the first"))[1], "k");
+        assert_eq!(
+            arg_texts(&notes.get(5_004).expect("the last")),
+            ["SET", "... (2 more arguments)"]
+        );
         assert!(notes.get(4).is_none());
         notes.clear();
         assert!(notes.get(5).is_none());

@@ -6,16 +6,16 @@ use crate::plan::AccessMode;
 
 impl Connection {
     pub(crate) fn own_writes(&mut self) -> Option<&mut OwnWrites> {
-        self.tracking.as_mut().map(|tracking| &mut tracking.writes)
+        self.tracking.as_mut().map(|tracking| &mut tracking.own_writes)
     }
 
     pub(crate) const fn is_at_barrier(&self) -> bool {
-        matches!(&self.tracking, Some(tracking) if tracking.writes.is_waiting)
+        matches!(&self.tracking, Some(tracking) if tracking.own_writes.is_waiting)
     }
 
     /// Whether a write is in flight that other commands may join.
     pub(crate) const fn is_writing(&self) -> bool {
-        self.burst.in_flight > 0 && self.burst.accessed.count(AccessMode::Write) > 0
+        self.batch.in_flight > 0 && self.batch.used_slots.count(AccessMode::Write) > 0
     }
 
     /// Keeps the next reply behind the invalidations of the writes in flight.
@@ -26,7 +26,7 @@ impl Connection {
             && !self.multi.is_in_exec
             && let Some(tracking) = &mut self.tracking
         {
-            tracking.writes.placeholder_reply.get_or_insert_with(|| self.replies.reserve());
+            tracking.own_writes.placeholder_reply.get_or_insert_with(|| self.replies.reserve());
         }
     }
 
@@ -47,7 +47,7 @@ impl Connection {
             self.mark_stale(None);
         }
         if let Some(gap) = writes.placeholder_reply {
-            self.replies.fill(gap, true, |_| {});
+            self.replies.fill_reserved(gap, true, |_| {});
         }
     }
 }

@@ -8,7 +8,7 @@ use sunstar_wire::resp::Writer;
 
 use crate::plan::{Access, AccessMode, Step};
 use crate::planted::{PlantedBug, is_planted};
-use crate::protocol::{Failure, UNANSWERED, write_encoded, write_failure};
+use crate::protocol::{Failure, UNANSWERED_WRITE, write_encoded, write_failure};
 
 /// A command in flight.
 #[derive(Clone, Copy, Debug)]
@@ -17,13 +17,12 @@ pub(crate) struct Pending {
     /// The position of the command's reply in its connection's sequence of replies.
     pub(crate) index: u64,
     /// The reply is not sent, because of `CLIENT REPLY`.
-    pub(crate) silent: bool,
+    pub(crate) no_reply: bool,
     pub(crate) shape: Shape,
     pub(crate) command: &'static Command,
     pub(crate) access: Access,
     /// The command's database. The connection may have selected another since.
     pub(crate) database: u8,
-    /// The offset of the command in the bytes of its pipelined batch.
     pub(crate) offset: usize,
     pub(crate) start: Time,
 }
@@ -33,7 +32,7 @@ pub(crate) struct Pending {
 pub(crate) struct Deferred {
     pub(crate) connection: ConnectionId,
     pub(crate) position: u64,
-    pub(crate) silent: bool,
+    pub(crate) no_reply: bool,
     pub(crate) command: &'static Command,
     pub(crate) started_at: Time,
 }
@@ -49,24 +48,25 @@ pub(crate) struct HeldMessage {
 /// How the outcome of a call becomes its command's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// The reply is `+OK`.
     Ok,
-    /// The reply is the outcome's number.
     Number,
     /// The reply is the outcome's value, or null if the key is missing.
     Value,
     /// The outcome holds the encoded reply, which is passed on.
-    Reply,
+    Raw,
     /// The outcome holds the reply to `EXEC`, whose null is a null array.
     Transaction,
     /// The outcome holds the replies to some of a transaction's commands. The gateway executes the others.
     Partial,
     /// The outcome goes to the multi-step command with this number.
-    Step { number: u64, step: Step },
+    Step {
+        job_id: u64,
+        step: Step,
+    },
     /// The outcome is not a reply: it goes to one of the per-slot watchers of a client that is blocked across groups.
     Watcher,
     /// The outcome goes to the sequencer, which sent the call to keep a cross-group pipeline in order.
-    Sequenced(SequencerCall),
+    ToSequencer(SequencerCall),
 }
 
 /// A call sent by the sequencer, which orders cross-group pipelines by locking their keys.
@@ -77,7 +77,7 @@ pub(crate) enum SequencerCall {
     /// The read at this position in its connection's current round, whose reply says when its keys last changed.
     ReadWithAge(usize),
     /// A request to wait in a group's lock queue, for the pipeline lock with this nonce.
-    Queue(u64),
+    JoinLockQueue(u64),
     /// A request to lock one group's keys. Holds the pipeline lock's nonce, and the group's index in that lock.
     Lock(u64, u32),
 }
@@ -88,7 +88,6 @@ impl Pending {
         self.access.mode == AccessMode::Exclusive
     }
 
-    /// Writes the command's reply, given its outcome.
     pub(crate) fn write_reply(&self, outcome: &Outcome<'_>, writer: &mut Writer<'_>) {
         match outcome {
             Outcome::Applied(applied) => self.write_success(applied, writer),
@@ -96,7 +95,7 @@ impl Pending {
             Outcome::Unknown(_) if is_planted(PlantedBug::UncertainInvitesRetry) => {
                 write_failure(&Failure::Rejected(Rejection::TimedOut), writer);
             }
-            Outcome::Unknown(_) => write_failure(&UNANSWERED, writer),
+            Outcome::Unknown(_) => write_failure(&UNANSWERED_WRITE, writer),
         }
     }
 
@@ -107,7 +106,7 @@ impl Pending {
                 | Shape::Partial
                 | Shape::Step { .. }
                 | Shape::Watcher
-                | Shape::Sequenced(_),
+                | Shape::ToSequencer(_),
                 _,
             ) => {
                 writer.ok();
@@ -116,7 +115,7 @@ impl Pending {
             (Shape::Value, Effect::Done) => writer.bulk(applied.value),
             (Shape::Value, _) => writer.null(),
             (Shape::Transaction, _) if applied.value == b"_\r\n" => writer.null_array(),
-            (Shape::Reply | Shape::Transaction, _) => write_encoded(applied.value, writer),
+            (Shape::Raw | Shape::Transaction, _) => write_encoded(applied.value, writer),
         }
     }
 }

@@ -11,20 +11,18 @@ use sunstar_wire::resp::{Reader, Token};
 use super::blocked::{BlockedCommand, GroupWait};
 use super::pending::Pending;
 use super::wait_across::MultiWait;
-use crate::protocol::{Rope, Shared};
+use crate::protocol::{Rope, SharedBytes};
 
 /// Roughly the most bytes of elements that one call pushes back.
 const PUSH_BACK_BYTES_MAX: usize = 512 << 10;
 
-/// A connection's state of blocking commands.
 #[derive(Debug, Default)]
 pub(crate) struct BlockingState {
-    /// The blocking command that waits in one group.
-    pub(crate) blocked: Option<Box<BlockedCommand>>,
+    pub(crate) in_group: Option<Box<BlockedCommand>>,
     /// The blocking command that waits at the gateway for keys of several groups. `blocked` is then one of its attempts.
     pub(crate) cross_group: Option<Box<MultiWait>>,
     /// The replies with popped elements that are not written to the socket yet, oldest first.
-    pub(crate) undelivered: VecDeque<(PopReply, Pending)>,
+    pub(crate) undelivered_pops: VecDeque<(PopReply, Pending)>,
     /// The client's input has ended, and it was probed for whether it still reads (`blocking/handover.rs`).
     pub(crate) is_probed: bool,
     /// The slot that the client's last pop across groups took from, if that was a transaction. The next pop tries it first.
@@ -36,7 +34,7 @@ pub(crate) struct BlockingState {
 pub(crate) struct PopReply {
     pub(crate) wait: GroupWait,
     /// The encoded reply; empty if the gateway has not seen it.
-    pub(crate) reply: Shared,
+    pub(crate) reply: SharedBytes,
     /// Whether the group has a record of the wait, which holds the reply if there is one.
     pub(crate) is_recorded: bool,
 }
@@ -56,7 +54,7 @@ impl PopReply {
             let keys = usize::try_from(decimal::read(args[2])?).ok()?;
             Some(args.get(3 + keys)?.eq_ignore_ascii_case(b"RIGHT"))
         };
-        let (name, option): (&[u8], Option<&[u8]>) = match Command::by_call(args[0]).map(|it| it.id)
+        let (name, option): (&[u8], Option<&[u8]>) = match Command::by_name(args[0]).map(|it| it.id)
         {
             Some(Id::BRPOP) => (b"RPUSH", None),
             Some(Id::BLMPOP) if is_right() == Some(true) => (b"RPUSH", None),
@@ -80,7 +78,7 @@ impl PopReply {
             // Iterate in reverse, so that the last popped element comes first, and each score precedes its member.
             for word in part.iter().flat_map(|it| it.iter()).rev() {
                 call.push_length(word.len());
-                call.push(self.reply.share(word));
+                call.push(self.reply.slice_ref(word));
             }
             (Slot::of_key(key), call)
         };

@@ -13,9 +13,9 @@ pub(crate) struct Prefetch {
     /// Whether the command was already answered while its data was fetched.
     pub(crate) is_answered: bool,
     /// A blocking pop that is in flight as a transaction. Its reply stays empty if the outcome is unknown.
-    pub(crate) popped: Option<PopReply>,
+    pub(crate) pop_reply: Option<PopReply>,
     /// The gateways' merged response to the command's query.
     pub(crate) query_response: Option<Answer>,
-    /// When a command that repeats its query was first executed.
+    /// The time of the command's first execution, if it queries the gateways repeatedly.
     pub(crate) started_at: Option<Time>,
 }

@@ -22,18 +22,20 @@ impl Connection {
     pub(crate) fn mark_stale(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
         let Some(tracking) = &mut self.tracking else { return };
         let Some(mut keys) = keys else {
-            tracking.is_all_stale = !tracking.reads.is_empty();
+            tracking.is_all_stale = !tracking.in_flight_read_keys.is_empty();
             tracking.changed_during_script.iter_mut().for_each(|changed| changed.is_all = true);
             return self.invalidate(None);
         };
-        tracking.stale_keys.extend(keys.extract_if(.., |key| tracking.reads.contains(key)));
+        tracking
+            .stale_keys
+            .extend(keys.extract_if(.., |key| tracking.in_flight_read_keys.contains(key)));
         self.invalidate(Some(keys));
     }
 
     /// Invalidates the keys that may have changed while they were read, now that all commands in flight are answered.
     pub(crate) fn end_reads(&mut self) {
         let Some(tracking) = &mut self.tracking else { return };
-        tracking.reads.clear();
+        tracking.in_flight_read_keys.clear();
         let stale = std::mem::take(&mut tracking.stale_keys);
         let is_all = std::mem::take(&mut tracking.is_all_stale);
         self.invalidate((!is_all).then_some(stale));
@@ -45,7 +47,7 @@ impl Connection {
             return;
         }
         if let Some(redirection) = self.redirection_mut() {
-            redirection.pending.push(stale);
+            redirection.unsent.push(stale);
         } else if self.replies.protocol == Protocol::Resp3 {
             let replies = &mut self.replies;
             let out =
@@ -86,7 +88,7 @@ impl Connection {
     #[inline]
     pub(crate) fn maybe_release_pushes(&mut self) -> bool {
         let may = self.multi.exec.is_none()
-            && (self.burst.in_flight == 0 || self.blocking.blocked.is_some());
+            && (self.batch.in_flight == 0 || self.blocking.in_group.is_some());
         if may && !self.replies.pushes.is_empty() {
             self.replies.out.extend(std::mem::take(&mut self.replies.pushes));
         }
@@ -97,8 +99,8 @@ impl Connection {
         (self.replies.pushes.len() + self.replies.unread_bytes()) as u64
     }
 
-    /// The number of the client's subscriptions, by `SettingKind`.
-    pub(crate) fn subscriptions(&self) -> [usize; 3] {
+    /// Returns the numbers of subscribed channels, patterns and shard channels.
+    pub(crate) fn subscription_counts(&self) -> [usize; 3] {
         self.subscriber.as_ref().map_or([0; 3], |own| own.names.each_ref().map(BTreeSet::len))
     }
 

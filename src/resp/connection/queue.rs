@@ -49,14 +49,14 @@ pub(crate) struct Queue {
     /// The locks that the calls need. Reads lock like writes, because a key may have expired by the time that it is read.
     locks: Vec<KeyLock>,
     /// The maximum number of commands to send in the next round.
-    window: usize,
+    send_window: usize,
     /// When the last round began.
     sent_at: Time,
-    /// The number of commands attempted in the last round; `stopped` counts those that did not run.
-    tried: usize,
-    skipped: usize,
+    /// The number of commands attempted in the last send round; `skipped_count` counts those that did not run.
+    tried_count: usize,
+    skipped_count: usize,
     /// The slot and error of a command that timed out waiting for its group since the last round began.
-    outage: Option<(Slot, Rejection)>,
+    outage_failure: Option<(Slot, Rejection)>,
 }
 
 #[derive(Debug)]
@@ -69,7 +69,6 @@ pub(crate) struct Queued {
     locks: Range<usize>,
 }
 
-/// Why a command is in the queue.
 #[derive(Debug)]
 pub(crate) enum Reason {
     /// The command's pipeline locks its keys to stay ordered. The flag lets a read go through the log with the writes.
@@ -82,16 +81,17 @@ pub(crate) enum Reason {
 
 impl Default for Queue {
     fn default() -> Self {
-        let (commands, calls, locks, sent_at, tried, skipped, outage) = Default::default();
+        let (commands, calls, locks, sent_at, tried_count, skipped_count, outage_failure) =
+            Default::default();
         Self {
             commands,
             calls,
             locks,
-            window: IN_FLIGHT_COMMANDS_MAX,
+            send_window: IN_FLIGHT_COMMANDS_MAX,
             sent_at,
-            tried,
-            skipped,
-            outage,
+            tried_count,
+            skipped_count,
+            outage_failure,
         }
     }
 }
@@ -131,7 +131,7 @@ impl Queue {
     pub(crate) fn requeue(&mut self, pending: Pending, slot: Slot, reason: Reason) {
         let at = self.commands.partition_point(|it| it.pending.index < pending.index);
         self.commands.insert(at, Queued { pending, slot, reason, call: 0..0, locks: 0..0 });
-        self.skipped += 1;
+        self.skipped_count += 1;
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -167,20 +167,19 @@ impl Queue {
     }
 
     /// Returns the leading commands that fit in one round.
-    pub(crate) fn window(&mut self) -> &[Queued] {
+    pub(crate) fn send_window(&mut self) -> &[Queued] {
         let commands = self.commands.make_contiguous();
         let end = commands.first().map_or(0, |first| first.call.start) + SEND_WINDOW_BYTES;
-        &commands[..commands.partition_point(|it| it.call.start < end).min(self.window)]
+        &commands[..commands.partition_point(|it| it.call.start < end).min(self.send_window)]
     }
 
-    /// Records the time at which a round of commands is sent.
     pub(crate) const fn begin_round(&mut self, now: Time) {
         self.sent_at = now;
     }
 
     /// Records that the current round attempts `tried` commands, of which `stopped` are already known not to run.
     pub(crate) const fn record_attempts(&mut self, tried: usize, stopped: usize) {
-        (self.tried, self.skipped) = (tried, stopped);
+        (self.tried_count, self.skipped_count) = (tried, stopped);
     }
 
     /// Records an outage if one of the connection's commands has failed after a long wait.
@@ -191,18 +190,20 @@ impl Queue {
             _ => return,
         };
         if now.since(self.sent_at.max(pending.start)) >= OUTAGE_DURATION_MIN {
-            self.outage = pending.access.target.map(|slot| (slot, rejection));
+            self.outage_failure = pending.access.call_slot.map(|slot| (slot, rejection));
         }
     }
 
     /// Ends a round of sending: adapts the send window, and removes and returns the commands that fail due to an outage.
     pub(crate) fn end_round(&mut self, view: &View) -> Vec<(Queued, Rejection)> {
-        let (tried, stopped) = (std::mem::take(&mut self.tried), std::mem::take(&mut self.skipped));
+        let (tried, stopped) =
+            (std::mem::take(&mut self.tried_count), std::mem::take(&mut self.skipped_count));
         if tried > 0 {
-            let passed = if stopped == 0 { self.window } else { tried.saturating_sub(stopped) };
-            self.window = (2 * passed).clamp(WINDOW_MIN, IN_FLIGHT_COMMANDS_MAX);
+            let passed =
+                if stopped == 0 { self.send_window } else { tried.saturating_sub(stopped) };
+            self.send_window = (2 * passed).clamp(WINDOW_MIN, IN_FLIGHT_COMMANDS_MAX);
         }
-        let Some((slot, rejection)) = self.outage.take() else { return Vec::new() };
+        let Some((slot, rejection)) = self.outage_failure.take() else { return Vec::new() };
         let is_hit = |it: &Queued| match (&it.reason, rejection) {
             // A command that the log rejected is retried on a different path, so the outage may not affect it.
             (Reason::Refused(_), _) => false,
@@ -217,9 +218,9 @@ impl Queue {
     /// Panics if the queued commands are out of order, or if those of a locked batch are mixed with others.
     pub(super) fn check_invariants(&self, is_locked: bool) {
         assert!(
-            (WINDOW_MIN..=IN_FLIGHT_COMMANDS_MAX).contains(&self.window),
+            (WINDOW_MIN..=IN_FLIGHT_COMMANDS_MAX).contains(&self.send_window),
             "a window of {}",
-            self.window
+            self.send_window
         );
         let places: Vec<_> = self.iter().map(|it| it.pending.index).collect();
         assert!(places.is_sorted_by(|a, b| a < b), "queued commands are out of order: {places:?}");
@@ -232,7 +233,7 @@ impl Queue {
 }
 
 impl Queued {
-    pub(crate) fn reads(&self) -> bool {
+    pub(crate) fn is_read(&self) -> bool {
         self.pending.access.mode == AccessMode::Read
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct Connections {
     /// How many connections the core has accepted so far.
     pub(crate) total_accepted: u64,
     /// How many connections have lost their client, and are kept until their commands in flight end.
-    pub(crate) disconnected: usize,
+    pub(crate) disconnected_count: usize,
 }
 
 impl Connections {
@@ -40,8 +40,8 @@ impl Connections {
     }
 
     /// How many connections still have a client.
-    pub(crate) fn clients(&self) -> usize {
-        self.len() - self.disconnected
+    pub(crate) fn client_count(&self) -> usize {
+        self.len() - self.disconnected_count
     }
 
     pub(crate) fn get(&self, id: ConnectionId) -> Option<&Connection> {
@@ -55,13 +55,13 @@ impl Connections {
     /// Returns the command queue of a connection whose pipeline is being ordered by key locks.
     pub(crate) fn queue_of(&mut self, id: ConnectionId) -> &mut Queue {
         let state = self.get_mut(id).expect("a connection stays while commands are in flight");
-        state.burst.queue.as_mut().expect("a queue stays until its burst ends")
+        state.batch.queue.as_mut().expect("a queue stays until its burst ends")
     }
 
     /// Reports a failed call to its connection's queue, whose commands may need the same group.
     #[cold]
     pub(crate) fn record_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
-        if let Some(queue) = self.get_mut(pending.connection).and_then(|it| it.burst.queue.as_mut())
+        if let Some(queue) = self.get_mut(pending.connection).and_then(|it| it.batch.queue.as_mut())
         {
             queue.record_failure(pending, outcome, now);
         }
@@ -77,7 +77,6 @@ impl Connections {
         self.by_id.get_mut(&id)?.take()
     }
 
-    /// Puts back a connection after `take_out`.
     #[inline]
     pub(crate) fn put_back(&mut self, state: Box<Connection>) {
         let place = self.by_id.get_mut(&state.id).expect("a place is kept for it");

@@ -16,7 +16,6 @@ pub const UNREAD_MAX: usize = 1 << 20;
 pub(crate) enum ReplyMode {
     #[default]
     On,
-    /// No replies are sent, after `CLIENT REPLY OFF`.
     Off,
     /// The current command's reply is not sent, because it follows `CLIENT REPLY SKIP`.
     Skip,
@@ -33,13 +32,12 @@ pub(crate) struct Replies {
     queue: VecDeque<Option<Vec<u8>>>,
     /// The position of the queue's first reply among all of the connection's replies, counted from 0.
     first_position: u64,
-    /// The size in bytes of the replies in `queue`.
     pub(super) queued_bytes: usize,
     /// Long replies by position. Their entries in `queue` are empty.
     long_replies: BTreeMap<u64, LongReply>,
     /// The output that is sent in chunks, ahead of the bytes in `out`.
-    pub(crate) chunked: ChunkedOutput,
-    /// The output that is ready for the socket, and is sent after `chunked`.
+    pub(crate) chunked_output: ChunkedOutput,
+    /// The output that is ready for the socket, and is sent after `chunked_output`.
     pub(crate) out: Vec<u8>,
     /// Push messages that are buffered until the commands in flight complete.
     pub(super) pushes: Vec<u8>,
@@ -48,7 +46,7 @@ pub(crate) struct Replies {
     /// When the client last read any output, or had none left to read.
     pub(crate) last_read_at: Time,
     /// When the unread output first exceeded the soft `client-output-buffer-limit`.
-    pub(crate) slow_since: Option<Time>,
+    pub(crate) over_soft_limit_since: Option<Time>,
     /// Whether the next command must wait until the client has read some replies.
     pub(crate) is_full: bool,
     /// The error code of the reply that was just written, if it was an error.
@@ -67,11 +65,11 @@ impl Replies {
 
     /// The bytes of output that are ready, but that the client has not read.
     pub(crate) const fn unread_bytes(&self) -> usize {
-        self.unsent_bytes + self.chunked.len() + self.out.len()
+        self.unsent_bytes + self.chunked_output.len() + self.out.len()
     }
 
     pub(crate) fn has_output(&self) -> bool {
-        !self.out.is_empty() || !self.chunked.is_empty()
+        !self.out.is_empty() || !self.chunked_output.is_empty()
     }
 
     /// Answers the next command with a long reply.
@@ -103,7 +101,6 @@ impl Replies {
         self.write(|writer| writer.error(text));
     }
 
-    /// Reserves and returns the position of the next command's reply.
     pub(super) fn reserve(&mut self) -> u64 {
         self.queue.push_back(None);
         self.last_position()
@@ -114,7 +111,7 @@ impl Replies {
     }
 
     /// Writes the reply for a reserved position, or nothing if `silent`. Returns how many bytes became ready to send.
-    pub(super) fn fill(
+    pub(super) fn fill_reserved(
         &mut self,
         place: u64,
         silent: bool,
@@ -145,7 +142,7 @@ impl Replies {
     /// Stores a long reply at a reserved position. Returns how many bytes became ready to send.
     pub(super) fn fill_long(&mut self, place: u64, reply: LongReply) -> usize {
         self.long_replies.insert(place, reply);
-        self.fill(place, true, |_| {})
+        self.fill_reserved(place, true, |_| {})
     }
 
     /// Advances past the position that was just dequeued. If its reply is long, later output is queued behind it.
@@ -154,15 +151,15 @@ impl Replies {
         if !self.long_replies.is_empty()
             && let Some(reply) = self.long_replies.remove(&self.first_position)
         {
-            self.chunked.push_bytes(std::mem::take(&mut self.out).into());
-            self.chunked.push(reply);
+            self.chunked_output.push_bytes(std::mem::take(&mut self.out).into());
+            self.chunked_output.push(reply);
         }
         self.first_position += 1;
     }
 
     /// Drops all output, because the client is gone.
     pub(super) fn discard(&mut self) {
-        (self.out, self.chunked, self.long_replies, self.unsent_bytes) = Default::default();
+        (self.out, self.chunked_output, self.long_replies, self.unsent_bytes) = Default::default();
     }
 
     /// Frees an empty queue that has grown beyond `capacity`, and returns whether it did.

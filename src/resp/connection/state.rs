@@ -8,8 +8,8 @@ use sunstar_wire::pubsub::{Audience, Batch};
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::burst::PipelineBatch;
-use super::client::{Auth, Client, Modes};
-use super::input::{Input, SHORT_MAX};
+use super::client::{Auth, Client, ClientModes};
+use super::input::{Input, SHORT_COMMAND_MAX};
 use super::logged_reads::RetryState;
 use super::long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 use super::pending::{Deferred, HeldMessage, Pending, Shape};
@@ -18,8 +18,10 @@ use super::prefetch::Prefetch;
 use super::replies::{Replies, ReplyMode};
 use super::subscriber::Subscriber;
 use super::tracking::Tracking;
-use crate::node::Mode;
-use crate::plan::{ABORTED, Access, AccessMode, ExecCall, ExecReply, Multi, Plan, Routing, Traits};
+use crate::node::RedisMode;
+use crate::plan::{
+    ABORTED, Access, AccessMode, ExecCall, ExecReply, MultiState, Plan, Routing, Traits,
+};
 use crate::protocol::{
     Args, CallResult, EarlyExit, Failure, Rope, Verdict, split_exec_reply, write_encoded,
     write_failure,
@@ -29,17 +31,16 @@ use crate::scripts::KnownLibraries;
 /// The smallest change, in bytes, of a connection's memory that is reported to the driver.
 const MEMORY_REPORT_STEP: usize = 16 << 10;
 
-/// One client's connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
     pub(crate) client: Client,
     pub(crate) auth: Auth,
-    pub(crate) modes: Modes,
+    pub(crate) modes: ClientModes,
     pub(crate) input: Input,
-    pub(crate) burst: PipelineBatch,
+    pub(crate) batch: PipelineBatch,
     pub(crate) replies: Replies,
-    pub(crate) multi: Multi,
+    pub(crate) multi: MultiState,
     pub(crate) blocking: BlockingState,
     /// Present while the client has `CLIENT TRACKING` on.
     pub(crate) tracking: Option<Box<Tracking>>,
@@ -68,11 +69,11 @@ impl Connection {
             id,
             auth: Auth { login, login_wait_start: client.connected_at, blocked_since: None },
             client,
-            modes: Modes::default(),
+            modes: ClientModes::default(),
             input: Input::default(),
-            burst: PipelineBatch::default(),
+            batch: PipelineBatch::default(),
             replies: Replies::default(),
-            multi: Multi::default(),
+            multi: MultiState::default(),
             blocking: BlockingState::default(),
             tracking: None,
             subscriber: None,
@@ -87,22 +88,20 @@ impl Connection {
         }
     }
 
-    /// The command that is being executed.
     pub(crate) const fn command(&self) -> &'static Command {
         self.last_command.expect("a command is being executed")
     }
 
     /// The mode of the listener that accepted the connection.
     #[inline]
-    pub(crate) const fn mode(&self) -> Mode {
-        self.client.listener.mode
+    pub(crate) const fn mode(&self) -> RedisMode {
+        self.client.listener.redis_mode
     }
 
     pub(crate) fn user_name(&self) -> &[u8] {
         self.auth.login.as_ref().map_or(DEFAULT_USER, |login| login.user().name())
     }
 
-    /// The connection's user and address, for the audit log.
     pub(crate) fn audit_identity(&self) -> String {
         self.auth.login.as_ref().expect("administration needs a login").author(self.client.address)
     }
@@ -111,7 +110,7 @@ impl Connection {
     pub(crate) fn reset(&mut self) {
         (self.replies.protocol, self.replies.mode) = (Protocol::Resp2, ReplyMode::On);
         self.client.name.clear();
-        self.modes = Modes::default();
+        self.modes = ClientModes::default();
         self.tracking = None;
         self.multi.queued = None;
     }
@@ -120,20 +119,21 @@ impl Connection {
     pub(crate) fn memory_usage(&self) -> usize {
         let queued = self.multi.queued.as_ref().map_or(0, |transaction| transaction.size());
         let long = self.input.long_command.as_ref().map_or(0, |long| long.memory_usage());
-        let output =
-            self.replies.out.capacity() + self.replies.unsent_bytes + self.replies.chunked.len();
+        let output = self.replies.out.capacity()
+            + self.replies.unsent_bytes
+            + self.replies.chunked_output.len();
         output
             + self.unbudgeted_memory()
-            + (queued + self.input.backlog()).saturating_sub(SHORT_MAX)
+            + (queued + self.input.backlog()).saturating_sub(SHORT_COMMAND_MAX)
             + long
     }
 
     /// The bytes of buffered commands, replies and subscriptions that the memory budget does not count.
     fn unbudgeted_memory(&self) -> usize {
-        let queued = self.multi.queued.as_ref().map_or(0, |it| it.size().min(SHORT_MAX));
+        let queued = self.multi.queued.as_ref().map_or(0, |it| it.size().min(SHORT_COMMAND_MAX));
         let subscriptions = self.subscriber.as_ref().map_or(0, |own| own.bytes);
         let commands =
-            self.input.query.capacity() + queued + self.burst.logged_reads.memory_usage();
+            self.input.buffer.capacity() + queued + self.batch.logged_reads.memory_usage();
         commands + self.replies.buffered_bytes() + subscriptions
     }
 
@@ -164,12 +164,12 @@ impl Connection {
     /// Handles input with no complete command left. If no more input can arrive, marks the connection as closing.
     pub(crate) const fn close_if_drained(&mut self) {
         self.is_closing |=
-            self.input.has_ended && self.input.backlog.is_empty() && self.burst.in_flight == 0;
+            self.input.has_ended && self.input.backlog.is_empty() && self.batch.in_flight == 0;
     }
 
     /// Whether the connection's next commands have to wait for anything.
     pub(crate) const fn is_waiting(&self) -> bool {
-        self.burst.in_flight > 0
+        self.batch.in_flight > 0
             || self.blocking.cross_group.is_some()
             || self.is_postponed
             || self.replies.is_full
@@ -179,18 +179,18 @@ impl Connection {
     /// Whether the client waits for an element, or its next command is postponed.
     pub(crate) const fn is_blocked(&self) -> bool {
         self.is_postponed
-            || self.blocking.blocked.is_some()
+            || self.blocking.in_group.is_some()
             || matches!(&self.blocking.cross_group, Some(it) if it.has_waited)
     }
 
     /// Whether a command that must run alone is in flight.
     pub(crate) const fn is_exclusive(&self) -> bool {
-        self.burst.in_flight > 0 && self.burst.accessed.is_exclusive()
+        self.batch.in_flight > 0 && self.batch.used_slots.is_exclusive()
     }
 
     /// Prevents further commands from starting until the one that was just started completes.
     pub(crate) fn make_exclusive(&mut self) {
-        self.burst.accessed.add(AccessMode::Exclusive.into());
+        self.batch.used_slots.add(AccessMode::Exclusive.into());
     }
 
     pub(crate) fn all_answered(&self) -> bool {
@@ -198,15 +198,15 @@ impl Connection {
     }
 
     /// Whether a command with this slot access may start while the current commands are in flight.
-    pub(crate) fn accepts(&self, reach: impl Into<Access>) -> bool {
-        self.burst.accepts(reach.into())
+    pub(crate) fn accepts_access(&self, reach: impl Into<Access>) -> bool {
+        self.batch.can_add(reach.into())
     }
 
     /// Lets planned work join the commands in flight; `None` if it has to wait for their outcomes.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(crate) fn admit(&mut self, plan: Plan, traits: Traits) -> Option<Plan> {
-        self.burst.admit(plan, traits, self.modes.read_only)
+    pub(crate) fn admit_plan(&mut self, plan: Plan, traits: Traits) -> Option<Plan> {
+        self.batch.admit_plan(plan, traits, self.modes.read_only)
     }
 
     /// Aborts the open transaction, if there is one, because one of its commands was rejected.
@@ -231,8 +231,7 @@ impl Connection {
         Verdict::Done
     }
 
-    /// Answers the current command with `+OK`.
-    pub(crate) fn ok(&mut self) -> Verdict {
+    pub(crate) fn reply_ok(&mut self) -> Verdict {
         self.reply(|writer| writer.simple("OK"))
     }
 
@@ -254,7 +253,7 @@ impl Connection {
     /// Marks the current command as in flight, and returns the position of its reply.
     #[inline]
     fn begin_command(&mut self, reach: impl Into<Access>) -> u64 {
-        self.burst.add(reach.into());
+        self.batch.add(reach.into());
         self.replies.reserve()
     }
 
@@ -267,10 +266,10 @@ impl Connection {
         shape: Shape,
         start: Time,
     ) -> Pending {
-        let (index, silent) = (self.begin_command(access), self.replies.mode != ReplyMode::On);
+        let (index, no_reply) = (self.begin_command(access), self.replies.mode != ReplyMode::On);
         let (connection, offset) = (self.id, self.input.command_offset);
         let database = self.modes.database;
-        Pending { connection, index, silent, shape, command, access, database, offset, start }
+        Pending { connection, index, no_reply, shape, command, access, database, offset, start }
     }
 
     /// Adds the command that was just begun to a locked batch. See [`Queue::push`](super::Queue::push).
@@ -282,14 +281,14 @@ impl Connection {
         key: Option<&[u8]>,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
-        self.burst.routing = Routing::Locked;
-        self.burst.queue.get_or_insert_default().push(pending, may_log, slot, key, write);
+        self.batch.routing = Routing::Locked;
+        self.batch.queue.get_or_insert_default().push(pending, may_log, slot, key, write);
         Verdict::InFlight
     }
 
     /// Marks the current command as in flight and exclusive, while it waits for other cores or the Pub/Sub broker.
     pub(crate) fn begin_exclusive(&mut self, began: Time) -> Deferred {
-        self.burst.add(AccessMode::Exclusive.into());
+        self.batch.add(AccessMode::Exclusive.into());
         self.defer_reply(began)
     }
 
@@ -301,19 +300,19 @@ impl Connection {
         began: Time,
     ) -> Verdict {
         let reply = self.defer_reply(began);
-        self.burst.held_publishes.push(HeldMessage { reply, audience, batch });
-        self.burst.in_flight += 1;
+        self.batch.held_publishes.push(HeldMessage { reply, audience, batch });
+        self.batch.in_flight += 1;
         Verdict::InFlight
     }
 
     fn defer_reply(&mut self, started_at: Time) -> Deferred {
-        let (position, silent) = (self.replies.reserve(), self.replies.mode != ReplyMode::On);
-        Deferred { connection: self.id, position, silent, command: self.command(), started_at }
+        let (position, no_reply) = (self.replies.reserve(), self.replies.mode != ReplyMode::On);
+        Deferred { connection: self.id, position, no_reply, command: self.command(), started_at }
     }
 
     /// Keeps the arguments of the command that was just begun, for the slow log.
     pub(crate) fn record_args(&mut self, called: &'static Command, args: Args<'_>) {
-        self.burst.logged_args.add(self.replies.last_position(), called.id, args);
+        self.batch.logged_args.add(self.replies.last_position(), called.id, args);
     }
 
     /// Completes a command in flight; `write` produces its reply. `silent`: the reply is not sent.
@@ -323,15 +322,15 @@ impl Connection {
         silent: bool,
         write: impl FnOnce(&mut Writer<'_>),
     ) {
-        self.burst.complete(&mut self.replies, |replies| replies.fill(place, silent, write));
+        self.batch
+            .complete(&mut self.replies, |replies| replies.fill_reserved(place, silent, write));
     }
 
-    /// Answers a command in flight with a long reply.
     pub(crate) fn complete_long(&mut self, place: u64, silent: bool, reply: LongReply) {
         if silent || self.is_closed {
             return self.complete(place, true, |_| {});
         }
-        self.burst.complete(&mut self.replies, |replies| replies.fill_long(place, reply));
+        self.batch.complete(&mut self.replies, |replies| replies.fill_long(place, reply));
     }
 
     /// Answers a command in flight with a reply of any length, or with no bytes.
@@ -355,22 +354,26 @@ impl Connection {
     }
 
     /// Saves the raw commands of the batch that has just started, for a retry, if it sends reads through the log.
-    pub(crate) fn save_batch_for_retry(&mut self, bytes: &[u8]) {
-        if self.burst.in_flight > 0 && self.burst.accessed.count(AccessMode::LoggedRead) > 0 {
-            let (bytes, executed) = (bytes.to_vec(), Vec::with_capacity(self.burst.in_flight));
-            self.burst.logged_reads.fallback =
-                Some(Box::new(RetryState { bytes, executed, ..RetryState::default() }));
+    pub(crate) fn save_batch_for_retry(&mut self, raw_commands: &[u8]) {
+        if self.batch.in_flight > 0 && self.batch.used_slots.count(AccessMode::LoggedRead) > 0 {
+            let (raw_commands, maybe_executed) =
+                (raw_commands.to_vec(), Vec::with_capacity(self.batch.in_flight));
+            self.batch.logged_reads.retry_state = Some(Box::new(RetryState {
+                raw_commands,
+                maybe_executed,
+                ..RetryState::default()
+            }));
         }
     }
 
     /// Whether the connection's blocking command has found no element, and waits for one.
     pub(crate) fn awaits_element(&self) -> bool {
-        self.blocking.blocked.as_ref().is_some_and(|it| it.has_waited)
+        self.blocking.in_group.as_ref().is_some_and(|it| it.has_waited)
             || self.blocking.cross_group.as_ref().is_some_and(|it| it.has_waited)
     }
 
     /// Converts the outcome of a command's or transaction's single call into a reply of this `shape`.
-    pub(crate) fn reply_to(&mut self, shape: Shape, outcome: CallResult) -> ExecReply {
+    pub(crate) fn outcome_to_reply(&mut self, shape: Shape, outcome: CallResult) -> ExecReply {
         match (shape, outcome) {
             (Shape::Partial, outcome) => {
                 self.store_exec_replies(outcome.map(|it| split_exec_reply(&it)))
@@ -401,18 +404,18 @@ impl Connection {
                 return ExecReply::Error(error);
             }
             Err(error) => {
-                exec.answered += 1;
-                exec.calls = ExecCall::Failed(error.clone());
+                exec.answered_count += 1;
+                exec.keyed_call = ExecCall::Failed(error.clone());
                 return ExecReply::Error(error);
             }
         };
         if std::mem::take(&mut exec.may_abort) {
-            exec.calls = ExecCall::Answered(replies);
-            return ExecReply::ArrayHeader(exec.count);
+            exec.keyed_call = ExecCall::Answered(replies);
+            return ExecReply::ArrayHeader(exec.command_count);
         }
-        exec.answered += 1;
+        exec.answered_count += 1;
         let first = replies.next().unwrap_or_default();
-        exec.calls = ExecCall::Answered(replies);
+        exec.keyed_call = ExecCall::Answered(replies);
         ExecReply::Reply(first)
     }
 }

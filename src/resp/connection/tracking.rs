@@ -17,10 +17,9 @@ const CHANGED_KEYS_MAX: usize = 16_384;
 
 /// Which keys a tracking client gets invalidations for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Mode {
-    /// The keys that the client reads.
+pub(crate) enum TrackingMode {
     #[default]
-    Reads,
+    ReadKeys,
     /// The keys that the client reads right after `CLIENT CACHING YES`.
     OptIn,
     /// The keys that the client reads, but not right after `CLIENT CACHING NO`.
@@ -29,10 +28,9 @@ pub(crate) enum Mode {
     Broadcast(BTreeSet<Vec<u8>>),
 }
 
-/// The options of `CLIENT TRACKING ON`.
 #[derive(Clone, Debug)]
 pub(crate) struct TrackingOptions {
-    pub(crate) mode: Mode,
+    pub(crate) mode: TrackingMode,
     pub(crate) no_loop: bool,
     /// The ID of the client that gets the invalidations instead (`REDIRECT`).
     pub(crate) redirect: Option<u64>,
@@ -41,7 +39,7 @@ pub(crate) struct TrackingOptions {
 /// A connection's options of `CLIENT TRACKING`, and the keys that its commands in flight read.
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
-    pub(crate) mode: Mode,
+    pub(crate) mode: TrackingMode,
     pub(super) redirection: Option<Redirect>,
     /// The client gets no invalidations for its own writes (`NOLOOP`).
     pub(crate) no_loop: bool,
@@ -50,18 +48,18 @@ pub(crate) struct Tracking {
     /// The keys that the current command reads, or the commands since `MULTI`.
     command_keys: Vec<Vec<u8>>,
     /// The keys that the commands in flight read. They are invalidated after the replies, which may predate a change.
-    pub(crate) reads: BTreeSet<Vec<u8>>,
+    pub(crate) in_flight_read_keys: BTreeSet<Vec<u8>>,
     /// The keys that change while a script is in flight. Only the script's reply says which keys it has read.
     pub(crate) changed_during_script: Option<ChangedKeys>,
     /// The keys that the client's last script has read, until the tracker takes them.
     pub(crate) script_reads: Vec<Vec<u8>>,
-    /// The keys of `reads` that may have changed.
+    /// The keys of `in_flight_read_keys` that may have changed.
     pub(super) stale_keys: BTreeSet<Vec<u8>>,
-    /// Any key of `reads` may have changed.
+    /// Any key of `in_flight_read_keys` may have changed.
     pub(super) is_all_stale: bool,
     /// The log positions of the client's recent writes, if it has asked for `NOLOOP`.
     own_write_positions: BTreeSet<(GroupId, Index, u32)>,
-    pub(crate) writes: OwnWrites,
+    pub(crate) own_writes: OwnWrites,
 }
 
 /// The keys that have changed since a script was sent.
@@ -89,26 +87,25 @@ impl Tracking {
 
     /// Whether the client tracks keys by prefix (`BCAST`), whoever reads them.
     pub(crate) const fn is_broadcast(&self) -> bool {
-        matches!(self.mode, Mode::Broadcast(_))
+        matches!(self.mode, TrackingMode::Broadcast(_))
     }
 
-    /// Whether the target of `REDIRECT` was found to be gone.
     pub(super) fn is_redirect_broken(&self) -> bool {
         self.redirection.as_ref().is_some_and(|redirection| redirection.is_broken)
     }
 
     /// The number of the client's `BCAST` prefixes. A client that has named none has the empty one.
     pub(crate) fn prefixes(&self) -> usize {
-        if let Mode::Broadcast(prefixes) = &self.mode { prefixes.len() } else { 0 }
+        if let TrackingMode::Broadcast(prefixes) = &self.mode { prefixes.len() } else { 0 }
     }
 
     /// Whether this key is tracked if the client reads it now.
     pub(crate) fn would_track(&self, key: &[u8]) -> bool {
         match &self.mode {
-            Mode::Reads => true,
-            Mode::OptIn => self.has_caching_override,
-            Mode::OptOut => !self.has_caching_override,
-            Mode::Broadcast(prefixes) => prefix_of(prefixes, key).is_some(),
+            TrackingMode::ReadKeys => true,
+            TrackingMode::OptIn => self.has_caching_override,
+            TrackingMode::OptOut => !self.has_caching_override,
+            TrackingMode::Broadcast(prefixes) => prefix_of(prefixes, key).is_some(),
         }
     }
 
@@ -124,13 +121,12 @@ impl Tracking {
         for key in keys.into_iter().flatten() {
             if changed.is_all || changed.keys.contains(key) {
                 self.stale_keys.insert(key.to_vec());
-            } else if self.reads.insert(key.to_vec()) {
+            } else if self.in_flight_read_keys.insert(key.to_vec()) {
                 self.script_reads.push(key.to_vec());
             }
         }
     }
 
-    /// Records that the current command reads `key`.
     pub(crate) fn record_read(&mut self, key: &[u8]) {
         if self.would_track(key) {
             self.command_keys.push(key.to_vec());
@@ -149,7 +145,7 @@ impl Tracking {
         Execution { log_position, reports_changes }: Execution,
     ) {
         if !reports_changes {
-            self.stale_keys.extend(self.reads.iter().cloned());
+            self.stale_keys.extend(self.in_flight_read_keys.iter().cloned());
             self.changed_during_script.iter_mut().for_each(|changed| changed.is_all = true);
         }
         if let Some(place) = log_position.filter(|_| self.no_loop) {
@@ -169,10 +165,10 @@ impl Tracking {
     /// The flags that `CLIENT TRACKINGINFO` lists.
     pub(crate) fn flags(&self) -> Vec<&'static str> {
         let (mode, said) = match self.mode {
-            Mode::Reads => (None, ""),
-            Mode::OptIn => (Some("optin"), "caching-yes"),
-            Mode::OptOut => (Some("optout"), "caching-no"),
-            Mode::Broadcast(_) => (Some("bcast"), ""),
+            TrackingMode::ReadKeys => (None, ""),
+            TrackingMode::OptIn => (Some("optin"), "caching-yes"),
+            TrackingMode::OptOut => (Some("optout"), "caching-no"),
+            TrackingMode::Broadcast(_) => (Some("bcast"), ""),
         };
         let said = (self.has_caching_override && mode.is_some()).then_some(said);
         let no_loop = self.no_loop.then_some("noloop");
@@ -193,13 +189,12 @@ pub(crate) struct OwnWrites {
     /// The groups that have executed the writes.
     pub(crate) groups: VecSet<GroupId>,
     /// The IDs of multi-step commands that are answered but are still writing to other groups.
-    pub(crate) unfinished: BTreeSet<u64>,
+    pub(crate) unfinished_jobs: BTreeSet<u64>,
     /// It is unknown when the invalidations will come, so the client has to drop its whole cache.
     pub(crate) needs_flush: bool,
     /// The number of the barrier that waits for these writes, once there is one.
     pub(crate) barrier: Option<u64>,
-    /// An empty reply position after the first write's reply. Later replies queue behind it, so invalidations overtake
-    /// them.
+    /// The position of an empty reply after the first write's. It holds later replies back until invalidations pass.
     pub(super) placeholder_reply: Option<u64>,
     /// All commands have completed, and nothing is sent or executed until their invalidations have arrived.
     pub(super) is_waiting: bool,
@@ -225,7 +220,7 @@ pub(crate) struct Redirect {
     /// Whether the target client has disconnected.
     pub(crate) is_broken: bool,
     /// The invalidations that are not passed on to the target yet.
-    pub(crate) pending: Vec<StaleKeys>,
+    pub(crate) unsent: Vec<StaleKeys>,
 }
 
 /// Writes an invalidation: a push in RESP3, and a Pub/Sub message in RESP2.

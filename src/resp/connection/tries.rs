@@ -5,9 +5,8 @@ use sunstar_commands::Id;
 use super::state::Connection;
 use super::wait_across::WaitPhase;
 use crate::plan::ABORTED;
-use crate::protocol::{CallResult, Code, UNANSWERED};
+use crate::protocol::{CallResult, Code, UNANSWERED_WRITE};
 
-/// The reply of a command that has timed out.
 pub(crate) const TIMED_OUT: &[u8] = b"*-1\r\n";
 
 impl Connection {
@@ -16,22 +15,22 @@ impl Connection {
         let (called, phase) =
             (self.command(), self.blocking.cross_group.as_ref().map(|it| it.phase));
         let prefetch = self.prefetch.get_or_insert_default();
-        if let Some(popped) = &mut prefetch.popped {
+        if let Some(popped) = &mut prefetch.pop_reply {
             match outcome {
                 Some(Ok(reply)) if **reply == *ABORTED => popped.reply = TIMED_OUT.to_vec().into(),
                 Some(Ok(reply)) => popped.reply = reply.clone(),
-                Some(Err(failure)) if *failure == UNANSWERED => {}
-                _ => prefetch.popped = None,
+                Some(Err(failure)) if *failure == UNANSWERED_WRITE => {}
+                _ => prefetch.pop_reply = None,
             }
         }
-        if prefetch.popped.is_some() {
+        if prefetch.pop_reply.is_some() {
             return false;
         }
         let is_read = matches!(phase, Some(WaitPhase::ResolvingIds | WaitPhase::ConfirmingEmpty));
         // Under the exactly-once wrapper `ONCE`, a null array is a stored timeout reply, so it ends the wait.
         let may_go_on = called.id != Id::ONCE && phase != Some(WaitPhase::FinalAttempt);
         // If the attempt also pops for other blocked clients, its error may belong to one of them.
-        let is_serving = matches!(phase, Some(WaitPhase::Serving(_)));
+        let is_serving = matches!(phase, Some(WaitPhase::ServingQueue(_)));
         prefetch.outcome = match outcome {
             Some(Ok(reply))
                 if is_read || **reply == *ABORTED || **reply == *TIMED_OUT && may_go_on =>
@@ -43,7 +42,7 @@ impl Connection {
             Some(Err(error))
                 if error.is_outage()
                     || is_serving && error.code() != Code::Uncertain
-                    || *error == UNANSWERED && (is_read || called.is_read()) =>
+                    || *error == UNANSWERED_WRITE && (is_read || called.is_read()) =>
             {
                 Some(Err(error.clone()))
             }

@@ -16,14 +16,14 @@ pub(crate) struct MultiWait {
     pub(crate) has_waited: bool,
     pub(crate) cancel_reason: Option<Cancel>,
     /// The stream ID that each `$` stands for, once that is known.
-    pub(crate) last_ids: Option<Vec<Vec<u8>>>,
+    pub(crate) last_stream_ids: Option<Vec<Vec<u8>>>,
     /// The prefix of the watchers' IDs, and the time that ranks the client among waiters; set with the first watcher.
-    pub(crate) identity: Option<(String, WallTime)>,
+    pub(crate) id_and_rank: Option<(String, WallTime)>,
     pub(crate) watchers: Vec<Watcher>,
     /// How many watchers the wait has had, which numbers their IDs.
-    pub(crate) serial: u32,
+    pub(crate) watchers_created: u32,
     /// How many of the command's last keys have no watcher, because a group seems to be down.
-    pub(crate) unwatched: usize,
+    pub(crate) unwatched_keys: usize,
     /// Whether other blocked clients may pop on this client's behalf, and vice versa (`routing/waiting/guests.rs`).
     pub(crate) may_share_pops: bool,
 }
@@ -36,13 +36,13 @@ pub(crate) enum WaitPhase {
     /// The streams' last entries are read, to resolve each `$`.
     ResolvingIds,
     /// The keys are being read, to find one with an element.
-    Checking,
+    ReadKeys,
     /// The command runs without waiting, on some or on all of its keys.
-    Trying {
+    Executing {
         has_all_keys: bool,
     },
     /// The command runs without blocking on the keys up to this position, and also pops for the clients queued on that key.
-    Serving(usize),
+    ServingQueue(usize),
     /// The client waits in the group's own queue for the key at this position.
     InKeyQueue(usize),
     /// At the timeout, one read of all the command's sources shows whether any exists.
@@ -66,6 +66,6 @@ pub(crate) struct Watcher {
     /// The ticket of the watcher's call, until the group has something to report or the call is to be renewed.
     pub(crate) ticket: Option<usize>,
     pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,
-    /// The watcher's call was sent after the timeout, so it sees every write that came before.
+    /// Whether this call was sent after the blocking command's timeout, and so sees every earlier write.
     pub(crate) is_final_call: bool,
 }

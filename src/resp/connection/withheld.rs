@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use sunstar_wire::resp::ReadError;
 
 use super::long_reply::LongReply;
-use crate::protocol::Shared;
+use crate::protocol::SharedBytes;
 
 /// The approximate size of each chunk of output.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
@@ -28,11 +28,11 @@ impl ChunkedOutput {
     }
 
     pub(crate) fn push(&mut self, reply: LongReply) {
-        self.bytes += reply.remaining();
+        self.bytes += reply.remaining_bytes();
         self.replies.push_back((reply, false));
     }
 
-    pub(crate) fn push_bytes(&mut self, bytes: Shared) {
+    pub(crate) fn push_bytes(&mut self, bytes: SharedBytes) {
         if !bytes.is_empty() {
             self.push(LongReply::from_encoded([bytes]));
         }
@@ -46,10 +46,10 @@ impl ChunkedOutput {
     /// Removes and returns the next chunk, and whether the driver must report when it has been written.
     pub(crate) fn next_chunk(&mut self) -> Result<(Vec<u8>, bool), ReadError> {
         let (reply, _) = self.replies.front_mut().expect("something is withheld");
-        let before = reply.remaining();
+        let before = reply.remaining_bytes();
         let part = reply.next_chunk(CHUNK_BYTES)?;
-        self.bytes -= before - reply.remaining();
-        let ended = self.replies.pop_front_if(|(reply, _)| reply.remaining() == 0);
+        self.bytes -= before - reply.remaining_bytes();
+        let ended = self.replies.pop_front_if(|(reply, _)| reply.remaining_bytes() == 0);
         Ok((part, ended.is_some_and(|(_, wants_receipt)| wants_receipt)))
     }
 }

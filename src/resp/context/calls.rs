@@ -12,11 +12,11 @@ use crate::protocol::{MemoryBudget, MemoryCharge};
 /// The gateway's embedded native client (*client core*), and the command that waits for each of its requests.
 #[derive(Debug)]
 pub(crate) struct Submitter {
-    pub(crate) core: Core,
+    pub(crate) client: Core,
     /// The command that waits for each ticket; `None` if the ticket is free.
     pub(crate) pending: Vec<Option<Pending>>,
     pub(crate) free_tickets: Vec<usize>,
-    pub(crate) chunked: LongCalls,
+    pub(crate) long_calls: LongCalls,
     /// The memory budget's charge for the long replies that the client core is fetching.
     pub(crate) fetch_charge: MemoryCharge,
     /// A reused buffer for the head of a call, which the command's arguments follow.
@@ -33,15 +33,15 @@ impl Submitter {
             seed: settings.seed,
             ..Options::default()
         };
-        let mut core = Core::new(std::slice::from_ref(&settings.client_address), options);
-        core.outwait_long_calls();
-        core.share_stream(false);
-        core.limit_long_replies(budget.limit);
-        let (pending, free_tickets, chunked, fetch_charge, buffer) = Default::default();
-        Self { core, pending, free_tickets, chunked, fetch_charge, buffer }
+        let mut client = Core::new(std::slice::from_ref(&settings.client_address), options);
+        client.outwait_long_calls();
+        client.share_stream(false);
+        client.limit_long_replies(budget.limit);
+        let (pending, free_tickets, long_calls, fetch_charge, buffer) = Default::default();
+        Self { client, pending, free_tickets, long_calls, fetch_charge, buffer }
     }
 
-    pub(super) fn pending_of(&mut self, command: &Parked) -> &mut Pending {
+    pub(super) fn pending_of_parked(&mut self, command: &Parked) -> &mut Pending {
         let ticket = usize::try_from(command.ticket()).expect("tickets are positions");
         self.pending[ticket].as_mut().expect("it has no outcome")
     }

@@ -12,13 +12,13 @@ use sunstar_base::Micros;
 use super::cut::DropReason;
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{Connection, LongCommand, READ_AHEAD_MAX, SHORT_MAX, UNREAD_MAX};
+use crate::connection::{Connection, LongCommand, READ_AHEAD_MAX, SHORT_COMMAND_MAX, UNREAD_MAX};
 use crate::node::Parameter;
 use crate::plan::Transaction;
 use crate::protocol::MemoryCharge;
 
 /// A client that has read no output for this long counts as stuck.
-const STUCK_AFTER: Micros = Micros::from_millis(100);
+const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
 
 /// How long a client may go without reading once no more of its pipeline can be buffered.
 const STUCK_CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
@@ -35,36 +35,37 @@ impl Context {
     pub(crate) fn update_fetch_budget(&mut self) {
         let calls = &mut self.calls;
         calls.fetch_charge = MemoryCharge::default();
-        calls.core.offer_room(self.budget.available());
-        if calls.core.fetching() > 0 {
-            calls.fetch_charge = self.budget.charge(calls.core.fetching());
+        calls.client.offer_room(self.budget.available_bytes());
+        if calls.client.fetching() > 0 {
+            calls.fetch_charge = self.budget.charge(calls.client.fetching());
         }
-        if self.budget.has_refused.take() || calls.core.lacks_room() {
-            self.flow.shortage_until = self.now + SHORTAGE_TTL;
+        if self.budget.has_refused.take() || calls.client.lacks_room() {
+            self.flow_control.shortage_until = self.now + SHORTAGE_TTL;
         }
     }
 
     pub(crate) fn has_memory_shortage(&self) -> bool {
-        self.now < self.flow.shortage_until
+        self.now < self.flow_control.shortage_until
     }
 
     /// Whether a client has idly held memory for [`STUCK_CLIENT_TIMEOUT`] while other clients need it.
     pub(super) fn is_hoarding_memory(&self, state: &Connection) -> bool {
         let Connection { input, replies, multi, .. } = state;
-        let is_unread =
-            replies.unsent_bytes > 0 && !(replies.chunked.is_empty() && input.backlog.is_empty());
-        let is_long = |transaction: &Transaction| transaction.size() > SHORT_MAX;
+        let is_unread = replies.unsent_bytes > 0
+            && !(replies.chunked_output.is_empty() && input.backlog.is_empty());
+        let is_long = |transaction: &Transaction| transaction.size() > SHORT_COMMAND_MAX;
         let is_unfinished = input.backlog() == 0
-            && (matches!(input.long_command.as_deref(), Some(LongCommand::Arriving(..)))
+            && (matches!(input.long_command.as_deref(), Some(LongCommand::Receiving(..)))
                 || multi.queued.as_deref().is_some_and(is_long));
-        (self.has_memory_shortage() || self.flow.shortage_elsewhere)
+        (self.has_memory_shortage() || self.flow_control.shortage_elsewhere)
             && (is_unread || is_unfinished)
             && self.now.since(state.client.last_active.max(replies.last_read_at))
                 >= STUCK_CLIENT_TIMEOUT
     }
 
     pub(crate) fn is_stuck(&self, state: &Connection) -> bool {
-        state.replies.unsent_bytes > 0 && self.now.since(state.replies.last_read_at) >= STUCK_AFTER
+        state.replies.unsent_bytes > 0
+            && self.now.since(state.replies.last_read_at) >= CLIENT_STUCK_AFTER
     }
 
     /// Whether a client's next command must wait until the client has read some replies.
@@ -76,7 +77,7 @@ impl Context {
 
     #[cold]
     fn exceeds_reply_limit(&self, state: &Connection, replies_max: usize) -> bool {
-        if !state.replies.chunked.is_empty() && self.budget.available() == 0 {
+        if !state.replies.chunked_output.is_empty() && self.budget.available_bytes() == 0 {
             return true;
         }
         // Raise the limit for a client that is not reading, by the size of its executed commands plus 1/8 of its
@@ -94,9 +95,9 @@ impl Context {
         if pauses != std::mem::replace(&mut state.input.is_paused, pauses) {
             let connection = state.id;
             self.outbox.emit(if pauses {
-                Output::Pause { connection }
+                Output::PauseReading { connection }
             } else {
-                Output::Resume { connection }
+                Output::ResumeReading { connection }
             });
         }
     }
@@ -110,43 +111,44 @@ impl Context {
         if !state.replies.is_full || state.auth.login.is_none() {
             return state.is_waiting() || !state.input.backlog.is_empty();
         }
-        let is_too_long = ahead >= self.stats.parameters.get_usize(Parameter::QueryMax);
-        if self.is_stuck(state) && !is_too_long && self.budget.available() > 0 {
+        let is_too_long = ahead >= self.stats.parameters.get_usize(Parameter::QueryBufferMax);
+        if self.is_stuck(state) && !is_too_long && self.budget.available_bytes() > 0 {
             return false;
         }
         let is_overdue = self.is_stuck(state)
             && self.now.since(state.replies.last_read_at) >= STUCK_CLIENT_TIMEOUT;
-        let holds_budget = !state.input.backlog.is_empty() || !state.replies.chunked.is_empty();
+        let holds_budget =
+            !state.input.backlog.is_empty() || !state.replies.chunked_output.is_empty();
         if is_overdue && (is_too_long || holds_budget) {
             let reason =
                 if is_too_long { DropReason::PipelineTooLong } else { DropReason::OverBudget };
             self.outbox.emit(Output::Disconnect { connection: state.id, reason });
         }
-        self.flow.paused.insert(state.id);
-        self.flow.check_at.get_or_insert(self.now + Micros(STUCK_AFTER.0 / 2));
+        self.flow_control.paused_connections.insert(state.id);
+        self.flow_control.check_at.get_or_insert(self.now + Micros(CLIENT_STUCK_AFTER.0 / 2));
         true
     }
 
     /// Rechecks the clients whose sockets are paused, if the check is due.
     pub(crate) fn check_paused_clients(&mut self) {
-        if self.flow.check_at.take_if(|at| *at <= self.now).is_some() {
-            self.outbox.ready.extend(std::mem::take(&mut self.flow.paused));
+        if self.flow_control.check_at.take_if(|at| *at <= self.now).is_some() {
+            self.outbox.runnable.extend(std::mem::take(&mut self.flow_control.paused_connections));
         }
     }
 
     /// Whether a long command, call or reply is still being copied, and needs another event-loop turn.
     pub(crate) fn has_pending_copies(&self) -> bool {
-        !self.flow.copying_connections.is_empty() || self.calls.chunked.is_coalescing()
+        !self.flow_control.copying_connections.is_empty() || self.calls.long_calls.is_coalescing()
     }
 
     /// Continues copying the long commands, calls and replies that take several event-loop turns.
     pub(crate) fn begin_turn(&mut self) {
-        for connection in self.flow.copying_connections.drain(..) {
+        for connection in self.flow_control.copying_connections.drain(..) {
             if let Some(state) = self.connections.get_mut(connection) {
                 state.copied_bytes = 0;
-                self.outbox.ready.push_back(connection);
+                self.outbox.runnable.push_back(connection);
             }
         }
-        self.calls.chunked.coalesce_fragments(&mut self.calls.core, &self.budget, self.now);
+        self.calls.long_calls.coalesce_fragments(&mut self.calls.client, &self.budget, self.now);
     }
 }

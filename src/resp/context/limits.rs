@@ -13,7 +13,7 @@ use crate::connection::{CHUNK_BYTES, Connection, UNREAD_MAX};
 use crate::node::{Class, NO_PASSWORD_SETTING, Parameter};
 
 /// How often clients are checked against their timeouts and limits.
-const CHECK_INTERVAL: Micros = Micros::from_secs(1);
+const CLIENT_CHECK_INTERVAL: Micros = Micros::from_secs(1);
 
 /// How long a client may take to log in. A person may be typing.
 const LOGIN_TIMEOUT: Micros = Micros::from_secs(30);
@@ -27,7 +27,7 @@ const IDLE_TIMEOUT: DropReason = DropReason::Other("it said nothing for too long
 impl Context {
     /// Whether `maxclients` allows another client, given the number of clients `elsewhere`, on the node's other cores.
     pub(crate) fn can_accept_client(&self, elsewhere: usize) -> bool {
-        let clients = (self.connections.clients() + elsewhere) as u64;
+        let clients = (self.connections.client_count() + elsewhere) as u64;
         clients < self.stats.parameters.get_u64(Parameter::ClientsMax)
     }
 
@@ -51,7 +51,7 @@ impl Context {
     /// Records how many bytes of a client's output the socket has not accepted yet.
     pub(crate) fn set_unsent_bytes(&mut self, connection: ConnectionId, bytes: usize) {
         let Some(state) = self.connections.get(connection) else { return };
-        let withheld = state.replies.chunked.len();
+        let withheld = state.replies.chunked_output.len();
         if bytes + withheld == 0 && state.replies.unsent_bytes == 0 && !state.replies.is_full {
             return;
         }
@@ -66,7 +66,7 @@ impl Context {
         }
         let goes_on = state.replies.is_full && bytes + withheld < replies_max;
         if self.check_output_limit(connection) && goes_on {
-            self.outbox.ready.push_back(connection);
+            self.outbox.runnable.push_back(connection);
         }
     }
 
@@ -74,10 +74,10 @@ impl Context {
     pub(crate) fn check_output_limit(&mut self, connection: ConnectionId) -> bool {
         let Some(state) = self.connections.get_mut(connection) else { return false };
         let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.get_u64(limit));
-        let bytes = (state.replies.unsent_bytes + state.replies.chunked.len()) as u64;
+        let bytes = (state.replies.unsent_bytes + state.replies.chunked_output.len()) as u64;
         let is_above_soft = soft > 0 && bytes > soft;
-        state.replies.slow_since =
-            is_above_soft.then(|| state.replies.slow_since.unwrap_or(self.now));
+        state.replies.over_soft_limit_since =
+            is_above_soft.then(|| state.replies.over_soft_limit_since.unwrap_or(self.now));
         let stays = hard == 0 || bytes <= hard;
         if !stays {
             self.outbox.emit(Output::Disconnect { connection, reason: DropReason::OutputLimit });
@@ -87,13 +87,14 @@ impl Context {
 
     /// Returns when `check_clients` is due. It runs whenever there are clients, so `now` is recent when a connection
     /// closes.
-    pub(crate) fn next_check(&self) -> Option<Time> {
-        (self.connections.clients() > 0).then(|| self.clients_checked_at + CHECK_INTERVAL)
+    pub(crate) fn next_client_check(&self) -> Option<Time> {
+        (self.connections.client_count() > 0)
+            .then(|| self.clients_checked_at + CLIENT_CHECK_INTERVAL)
     }
 
     /// Closes clients that have been idle or slow for too long. Returns whether the check was due.
     pub(crate) fn check_clients(&mut self) -> bool {
-        if self.now.since(self.clients_checked_at) < CHECK_INTERVAL {
+        if self.now.since(self.clients_checked_at) < CLIENT_CHECK_INTERVAL {
             return false;
         }
         self.clients_checked_at = self.now;
@@ -103,7 +104,7 @@ impl Context {
             let [_, _, seconds] = limits_of(state).map(|limit| parameters.get_u64(limit));
             let is_slow = state
                 .replies
-                .slow_since
+                .over_soft_limit_since
                 .is_some_and(|since| self.now.since(since) >= Micros::from_secs(seconds));
             let active_at = state.client.last_active.max(state.replies.last_read_at);
             let is_silent = idle.0 > 0 && self.now.since(active_at) > idle;
@@ -114,7 +115,7 @@ impl Context {
             let uses_sentinel = state.client.usage.has_asked_sentinel || state.subscriber.is_some();
             let is_late = state.auth.login.is_none()
                 && !(uses_sentinel && self.is_setting_enabled(NO_PASSWORD_SETTING))
-                && state.burst.in_flight == 0
+                && state.batch.in_flight == 0
                 && self.now.since(state.auth.login_wait_start) > LOGIN_TIMEOUT;
             let reasons = [
                 (is_slow, DropReason::OutputLimit),

@@ -8,7 +8,7 @@ use sunstar_base::Time;
 pub struct Loading {
     /// The share of the log that is applied, in percent.
     pub percent: u8,
-    /// Commands would have to wait for the loading. If false, other nodes lead the groups concerned, and serve them.
+    /// Whether commands must wait for the log replay. If false, other nodes lead the affected groups, and serve them.
     pub blocks_commands: bool,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Availability {
     /// Whether the node was available since it last closed its non-cluster connections, and so may have new Sentinel
     /// clients.
     pub(super) has_served: bool,
-    /// The node has been cut off for a while, and reaches no slot at all.
+    /// Whether data commands are rejected, because the node has been partitioned from all slots for a while.
     pub(super) refuses_data_commands: bool,
 }
 

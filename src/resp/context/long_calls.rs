@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{Slot, Time};
 use sunstar_client::core::{Core, LongCall};
 
-use crate::protocol::{ENVELOPE_BYTES_MAX, MemoryBudget, MemoryCharge, Rope, Shared};
+use crate::protocol::{ENVELOPE_BYTES_MAX, MemoryBudget, MemoryCharge, Rope, SharedBytes};
 
 /// The maximum bytes that are copied together in one event-loop turn.
 const COPY_BYTES_PER_TURN: usize = 4 << 20;
@@ -18,26 +18,26 @@ const COPY_BYTES_PER_TURN: usize = 4 << 20;
 pub(crate) struct LongCalls {
     /// The long calls that were submitted since the last poll.
     new: Vec<UnsubmittedCall>,
-    /// The calls whose pieces have to be copied together. The first is being copied into `buffer`.
-    fragmented: VecDeque<UnsubmittedCall>,
+    /// The calls whose fragments must be concatenated before sending. The first is being copied into `buffer`.
+    fragmented_calls: VecDeque<UnsubmittedCall>,
     buffer: Vec<u8>,
-    /// The budget's charges for the buffers that the client core holds or is to hold, by ticket.
-    charges: BTreeMap<usize, MemoryCharge>,
+    /// The memory charged for each long call's buffer, by ticket, before and while the embedded client holds it.
+    memory_charges: BTreeMap<usize, MemoryCharge>,
 }
 
 #[derive(Debug)]
 struct UnsubmittedCall {
     ticket: usize,
     slot: Slot,
-    reads: bool,
+    is_read: bool,
     length: usize,
-    pieces: VecDeque<Shared>,
+    pieces: VecDeque<SharedBytes>,
 }
 
 impl LongCalls {
-    pub(super) fn push(&mut self, ticket: usize, slot: Slot, call: Rope, reads: bool) {
+    pub(super) fn push(&mut self, ticket: usize, slot: Slot, call: Rope, is_read: bool) {
         let (length, pieces) = (call.len(), call.into_pieces().into());
-        self.new.push(UnsubmittedCall { ticket, slot, reads, length, pieces });
+        self.new.push(UnsubmittedCall { ticket, slot, is_read, length, pieces });
     }
 
     #[inline]
@@ -46,14 +46,13 @@ impl LongCalls {
     }
 
     pub(crate) fn is_coalescing(&self) -> bool {
-        !self.fragmented.is_empty()
+        !self.fragmented_calls.is_empty()
     }
 
-    /// Releases the memory budget's charge for a completed call.
     #[inline]
     pub(crate) fn release_charge(&mut self, ticket: usize) {
-        if !self.charges.is_empty() {
-            self.charges.remove(&ticket);
+        if !self.memory_charges.is_empty() {
+            self.memory_charges.remove(&ticket);
         }
     }
 
@@ -62,19 +61,19 @@ impl LongCalls {
     pub(crate) fn submit_new(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
         for mut call in std::mem::take(&mut self.new) {
             let is_body =
-                |it: &Shared| call.length - it.len() <= ENVELOPE_BYTES_MAX && it.is_unique();
+                |it: &SharedBytes| call.length - it.len() <= ENVELOPE_BYTES_MAX && it.is_unique();
             let longest = (0..call.pieces.len()).max_by_key(|&at| call.pieces[at].len());
             let Some(at) = longest.filter(|&at| is_body(&call.pieces[at])) else {
-                self.fragmented.push_back(call);
+                self.fragmented_calls.push_back(call);
                 continue;
             };
-            let join = |pieces: &VecDeque<Shared>| {
+            let join = |pieces: &VecDeque<SharedBytes>| {
                 pieces.iter().map(|it| &it[..]).collect::<Vec<_>>().concat()
             };
             let after = join(&call.pieces.split_off(at + 1));
-            let body = call.pieces.pop_back().and_then(Shared::into_buffer);
+            let body = call.pieces.pop_back().and_then(SharedBytes::into_buffer);
             let ((buffer, body), before) = (body.expect("it is unique"), join(&call.pieces));
-            self.charges.insert(call.ticket, budget.charge(call.length));
+            self.memory_charges.insert(call.ticket, budget.charge(call.length));
             call.submit(core, now, LongCall { before, buffer, body, after, ..LongCall::default() });
         }
     }
@@ -83,7 +82,7 @@ impl LongCalls {
     pub(crate) fn coalesce_fragments(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
         let mut left = COPY_BYTES_PER_TURN;
         while left > 0
-            && let Some(call) = self.fragmented.front_mut()
+            && let Some(call) = self.fragmented_calls.front_mut()
         {
             self.buffer.reserve_exact(call.length - self.buffer.len());
             while left > 0
@@ -96,8 +95,8 @@ impl LongCalls {
                     call.pieces.push_front(piece.slice(count..piece.len()));
                 }
             }
-            self.charges.insert(call.ticket, budget.charge(self.buffer.len()));
-            if let Some(call) = self.fragmented.pop_front_if(|call| call.pieces.is_empty()) {
+            self.memory_charges.insert(call.ticket, budget.charge(self.buffer.len()));
+            if let Some(call) = self.fragmented_calls.pop_front_if(|call| call.pieces.is_empty()) {
                 let (buffer, body) = (std::mem::take(&mut self.buffer), 0..call.length);
                 call.submit(core, now, LongCall { buffer, body, ..LongCall::default() });
             }
@@ -107,7 +106,7 @@ impl LongCalls {
 
 impl UnsubmittedCall {
     fn submit(self, core: &mut Core, now: Time, bytes: LongCall) {
-        let call = LongCall { slot: self.slot, reads: self.reads, ..bytes };
+        let call = LongCall { slot: self.slot, reads: self.is_read, ..bytes };
         core.submit_long(now, self.ticket as u64, call).expect("its length was checked");
     }
 }

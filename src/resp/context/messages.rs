@@ -14,7 +14,6 @@ use crate::stats::{Latencies, Report, SlowCommand};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pause {
     pub(crate) until: Time,
-    /// Only commands that may write are held back.
     pub(crate) writes_only: bool,
 }
 
@@ -35,10 +34,10 @@ impl Pause {
 
 /// A message from one core's gateway to another's.
 #[derive(Debug)]
-pub struct Message(pub(crate) Content);
+pub struct Message(pub(crate) MessageBody);
 
 #[derive(Debug)]
-pub(crate) enum Content {
+pub(crate) enum MessageBody {
     /// A request, which is answered by a `Response` with the same ticket.
     Request { ticket: u64, request: CoreQuery },
     /// The sending core's response to the request with this ticket.
@@ -53,10 +52,10 @@ pub(crate) enum Content {
     ChangedKeys(Vec<Change>),
     /// A numbered marker, which the receiving core echoes after all key changes that it has sent so far.
     Barrier(u64),
-    /// The echo of a `Barrier`.
+    /// Acknowledges the `Barrier` with this number.
     BarrierPassed(u64),
     /// Invalidations of the sender's connection `source`, for the client `target`.
-    Invalidations { source: ConnectionId, target: u64, stale: Vec<StaleKeys> },
+    Invalidations { source: ConnectionId, target: u64, stale_keys: Vec<StaleKeys> },
     /// The client `target`, to which the connection `source` redirects its invalidations, no longer exists.
     TargetGone { source: ConnectionId, target: u64 },
 }
@@ -64,54 +63,40 @@ pub(crate) enum Content {
 /// A request that is sent to every core of the node.
 #[derive(Clone, Debug)]
 pub(crate) enum CoreQuery {
-    /// List the clients that pass this filter.
     ListClients(Filter),
-    /// Close the clients that pass this filter.
     Kill(Filter),
     /// End the wait of the client with this ID.
     Unblock(u64, Cancel),
     /// Begin a `CLIENT PAUSE`, or end it with `None`.
-    Pause(Option<Pause>),
-    /// Apply these values of `CONFIG SET`.
+    PauseClients(Option<Pause>),
     SetConfig(Vec<Assignment>),
-    /// Report the core's statistics for `INFO`.
-    Report,
-    /// Reset the statistics.
+    Stats,
     ResetStatistics,
-    /// List the slow log.
     SlowCommands,
-    /// Empty the slow log.
     ResetSlowLog,
-    /// List the samples of the latency monitor.
     Latencies,
     /// Forget the latency samples of these events, or of all if none is named.
     ResetLatencies(Vec<String>),
-    /// Send changes to the core with this number from now on, and look for the target of any `REDIRECT`.
+    /// Start reporting key changes to the core with this number, and look for the target client of any `REDIRECT`.
     EnableTracking(u16, Option<TrackingOptions>),
-    /// List the entries of `ACL LOG`.
     AclLog,
-    /// Empty `ACL LOG`.
     ResetAclLog,
-    /// Empty the cache of scripts.
     FlushScripts,
     /// Apply this author's edit. It goes to the node's editor of users instead of the cores.
     EditUsers(Box<(String, Edit)>),
-    /// Give free memory back to the system.
     PurgeMemory,
     /// Send this client an RDB file. This request goes to the driver instead of the cores.
-    Export(ConnectionId),
+    ExportRdb(ConnectionId),
 }
 
-/// One core's response to a `CoreQuery`.
 #[derive(Clone, Debug)]
 pub(crate) enum CoreReply {
-    /// The core has executed the request.
     Done,
     /// Whether the core has the target of a `REDIRECT`.
     TargetFound(bool),
     /// The clients that the core has listed, closed or unblocked, in the form in which brokers merge them.
     Clients(Answer),
-    Report(Box<Report>),
+    StatsReport(Box<Report>),
     SlowCommands(VecDeque<SlowCommand>),
     Latencies(Latencies),
     AclLog(Vec<LogEntry>),
@@ -119,15 +104,14 @@ pub(crate) enum CoreReply {
     ClusterWide(Answer),
     /// The only response to `CoreQuery::EditUsers`.
     UsersEdited(EditAnswer),
-    /// The only response to `CoreQuery::Export`. With an error, nothing of the file was sent.
+    /// The only response to `CoreQuery::ExportRdb`. With an error, nothing of the file was sent.
     RdbExported(Result<(), String>),
 }
 
-/// Adds up the reports of all cores.
 pub(crate) fn sum_reports(parts: Vec<CoreReply>) -> Report {
     let reports = parts.into_iter().filter_map(|part| match part {
-        CoreReply::Report(report) => Some(*report),
+        CoreReply::StatsReport(report) => Some(*report),
         _ => None,
     });
-    reports.reduce(Report::plus).expect("every core reports")
+    reports.reduce(Report::merged_with).expect("every core reports")
 }

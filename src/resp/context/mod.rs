@@ -20,7 +20,7 @@ mod submit;
 pub use cut::DropReason;
 pub use loading::Loading;
 pub use messages::Message;
-pub(crate) use messages::{Content, CoreQuery, CoreReply, Pause, sum_reports};
+pub(crate) use messages::{CoreQuery, CoreReply, MessageBody, Pause, sum_reports};
 pub use output::Output;
 pub(crate) use service::touches_data;
 pub(crate) use state::{Context, FlowControl};

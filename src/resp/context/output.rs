@@ -15,17 +15,17 @@ use crate::connection::HeldMessage;
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) outputs: VecDeque<Output>,
-    /// Connections whose next commands need not wait any longer.
-    pub(crate) ready: VecDeque<ConnectionId>,
+    /// The connections that are ready to execute their next commands.
+    pub(crate) runnable: VecDeque<ConnectionId>,
     /// Connections that may have something to send or to close.
     pub(crate) to_flush: Vec<ConnectionId>,
     /// A scratch list of the connections that were just answered; empty when not in use.
-    pub(crate) answered: Vec<ConnectionId>,
+    pub(crate) answered_connections: Vec<ConnectionId>,
     /// Tracking connections whose writes have completed, and that now wait for their invalidations.
-    pub(crate) at_barrier: Vec<ConnectionId>,
+    pub(crate) awaiting_invalidations: Vec<ConnectionId>,
     /// Deferred `PUBLISH` messages whose preceding commands have completed, ready for the broker.
     pub(crate) messages: VecDeque<HeldMessage>,
-    /// Empty buffers for replies, from `recycle`.
+    /// Empty reply buffers that the driver has returned for reuse.
     pub(crate) spare_buffers: Vec<Vec<u8>>,
 }
 
@@ -39,7 +39,7 @@ impl Outbox {
 #[derive(Debug)]
 pub enum Output {
     /// An I/O action that the gateway's embedded native client requests, such as sending its buffered bytes.
-    Native(Action),
+    ClientIo(Action),
     /// Send bytes to a client.
     Send {
         /// The client's connection.
@@ -47,30 +47,30 @@ pub enum Output {
         /// Replies, or a part of a long one.
         bytes: Vec<u8>,
     },
-    /// Send bytes to a client, and call `written` when the socket has accepted the last one. If `closed` is called
-    /// first, the elements that the last reply has popped are pushed back.
+    /// Send bytes to a client, and call `on_reply_written` when the socket has accepted the last one. If `on_close` is
+    /// called first, the elements that the last reply has popped are pushed back.
     SendAndConfirm {
         /// The client's connection.
         connection: ConnectionId,
         /// Replies, of which the last holds popped elements.
         bytes: Vec<u8>,
     },
-    /// Stop reading a client's socket until `Resume`.
-    Pause {
+    /// Stop reading a client's socket until `ResumeReading`.
+    PauseReading {
         /// The client's connection.
         connection: ConnectionId,
     },
     /// Resume reading a client's socket, until it is drained.
-    Resume {
+    ResumeReading {
         /// The client's connection.
         connection: ConnectionId,
     },
-    /// Close a client's connection when all output was sent, then call `closed`.
+    /// Close a client's connection when all output was sent, then call `on_close`.
     Close {
         /// The client's connection.
         connection: ConnectionId,
     },
-    /// Close a client's connection at once, then call `closed`.
+    /// Close a client's connection at once, then call `on_close`.
     Disconnect {
         /// The client's connection.
         connection: ConnectionId,
@@ -78,7 +78,7 @@ pub enum Output {
         reason: DropReason,
     },
     /// Reports how much memory the gateway holds for a client, beside the bytes that its socket was given.
-    Memory {
+    ClientMemory {
         /// The client's connection.
         connection: ConnectionId,
         /// The approximate number of bytes.
@@ -98,23 +98,23 @@ pub enum Output {
         /// The author of the edit, and the edit.
         request: Box<(String, Edit)>,
     },
-    /// Send a snapshot of the cluster to a client, for `SYNC`, then call `exported`.
+    /// Send a snapshot of the cluster to a client, for `SYNC`, then call `on_export`.
     ExportRdb {
-        /// The ticket to pass to `exported`.
+        /// The ticket to pass to `on_export`.
         ticket: u64,
         /// The client's connection.
         connection: ConnectionId,
     },
     /// Give this core's free memory back to the system.
     PurgeMemory,
-    /// Pass a request to this core's reactor (`Input::PubSub`), and its response to `on_broker`.
+    /// Pass a request to this core's reactor (`Input::PubSub`), and its response to `on_broker_message`.
     PubSub(ToBroker),
     /// Clients are paused, so this core's reactor must not expire or evict keys.
     PauseKeyRemoval {
         /// When the pause ends. This replaces any end that was reported before.
         until: Time,
     },
-    /// Make this core's reactor start or stop reporting changed keys, which go to `keys_changed`.
+    /// Make this core's reactor start or stop reporting changed keys, which go to `on_keys_changed`.
     ReportChanges {
         /// Whether changes are to be reported.
         enabled: bool,

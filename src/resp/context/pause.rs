@@ -36,7 +36,7 @@ impl Context {
         for connection in std::mem::take(&mut self.postponed.connections) {
             if let Some(state) = self.connections.get_mut(connection) {
                 state.is_postponed = false;
-                self.outbox.ready.push_back(connection);
+                self.outbox.runnable.push_back(connection);
             }
         }
     }
@@ -51,7 +51,7 @@ impl Context {
     }
 
     /// Holds the current command back for at most [`RETRY_AFTER`].
-    pub(crate) fn try_later(&mut self, state: &mut Connection) -> Verdict {
+    pub(crate) fn postpone_briefly(&mut self, state: &mut Connection) -> Verdict {
         self.postponed.retry_at.get_or_insert(self.now + RETRY_AFTER);
         self.postpone(state)
     }

@@ -7,7 +7,7 @@ use sunstar_wire::resp::RequestParser;
 use super::state::Context;
 use crate::connection::{Connection, Pending, Queue, Queued, Reason};
 use crate::plan::{Access, AccessMode, AccessSet, Order};
-use crate::protocol::{Args, LIMITS, keys};
+use crate::protocol::{Args, IN_PLACE_LIMITS, keys};
 use crate::stats::Timing;
 
 impl Context {
@@ -15,22 +15,22 @@ impl Context {
     #[cold]
     pub(super) fn resend(&mut self, connection: ConnectionId) {
         let mut state = self.connections.take_out(connection).expect("the caller found it");
-        let mut queue = state.burst.queue.take().expect("its commands wait");
+        let mut queue = state.batch.queue.take().expect("its commands wait");
         for (command, rejection) in queue.end_round(&self.view) {
             let Reason::Parked(parked) = command.reason else { unreachable!("{command:?} is hit") };
-            self.calls.core.reject_parked(&parked, rejection);
+            self.calls.client.reject_parked(&parked, rejection);
         }
-        let (before, window) = (queue.len(), queue.window());
+        let (before, window) = (queue.len(), queue.send_window());
         let is_parked = |it: &Queued| matches!(it.reason, Reason::Parked(_));
         let alike = window.chunk_by(|a, b| is_parked(a) == is_parked(b)).next().unwrap_or_default();
         match (alike.len(), alike.first().is_none_or(is_parked)) {
             (count, true) => self.resend_parked(&mut queue, count),
             (count, false) => self.retry_unlogged(&mut state, &mut queue, count),
         }
-        self.calls.core.chain(false);
+        self.calls.client.chain(false);
         queue.begin_round(self.now);
         queue.record_attempts(before - queue.len(), 0);
-        state.burst.queue = (state.burst.in_flight > 0).then_some(queue);
+        state.batch.queue = (state.batch.in_flight > 0).then_some(queue);
         self.connections.put_back(state);
     }
 
@@ -38,54 +38,55 @@ impl Context {
     fn resend_parked(&mut self, queue: &mut Queue, count: usize) {
         for command in std::iter::from_fn(|| queue.pop()).take(count) {
             let Reason::Parked(parked) = command.reason else { unreachable!("{command:?}") };
-            self.calls.core.resume(self.now, &parked);
-            self.calls.core.chain(true);
+            self.calls.client.resume(self.now, &parked);
+            self.calls.client.chain(true);
         }
     }
 
     /// Retries up to `count` commands that the log rejected: as many as can be sent together without logged reads.
     fn retry_unlogged(&mut self, state: &mut Connection, queue: &mut Queue, count: usize) {
-        let mut fallback = state.burst.logged_reads.fallback.take().expect("it has refused them");
+        let mut fallback =
+            state.batch.logged_reads.retry_state.take().expect("it has refused them");
         fallback.is_retrying = true;
         for command in
             queue.iter_mut().filter(|it| it.pending.access.mode == AccessMode::LoggedRead)
         {
             command.pending.access = Access { mode: AccessMode::Read, ..command.pending.access };
             if let Reason::Parked(parked) = &mut command.reason {
-                *self.calls.pending_of(parked) = command.pending;
+                *self.calls.pending_of_parked(parked) = command.pending;
                 parked.keep_out_of_log();
             }
         }
-        let (mut reached, order) = (AccessSet::default(), state.burst.order);
+        let (mut reached, order) = (AccessSet::default(), state.batch.order);
         let is_overtaken = |it: &Queued| fallback.is_overtaken(&it.pending, order);
-        self.calls.core.share_stream(true);
+        self.calls.client.share_stream(true);
         for _ in 0..count {
             let may_go = |it: &Queued| is_overtaken(it) || reached.allows(it.pending.access);
             let Some(command) = queue.pop_if(may_go) else { break };
             let pending = command.pending;
             if let (true, Reason::Refused(rejection)) = (is_overtaken(&command), &command.reason) {
                 let outcome = Outcome::Rejected(*rejection);
-                state.complete(pending.index, pending.silent, |it| {
+                state.complete(pending.index, pending.no_reply, |it| {
                     pending.write_reply(&outcome, it)
                 });
-                let when = Timing { at: self.wall_time(), took: self.now.since(pending.start) };
-                self.stats.complete(state, pending.index, pending.command, when);
+                let when = Timing { end: self.wall_time(), elapsed: self.now.since(pending.start) };
+                self.stats.record_completed(state, pending.index, pending.command, when);
             } else {
                 reached.add(pending.access);
-                self.resubmit(state, pending, &fallback.bytes[pending.offset..]);
-                self.calls.core.chain(order == Order::Group);
+                self.resubmit(state, pending, &fallback.raw_commands[pending.offset..]);
+                self.calls.client.chain(order == Order::Group);
             }
         }
-        self.calls.core.share_stream(false);
-        state.burst.logged_reads.fallback = (state.burst.in_flight > 0).then_some(fallback);
+        self.calls.client.share_stream(false);
+        state.batch.logged_reads.retry_state = (state.batch.in_flight > 0).then_some(fallback);
     }
 
     /// Parses and resubmits the first command in `bytes`.
     fn resubmit(&mut self, state: &Connection, pending: Pending, bytes: &[u8]) {
         let (command, mut parser) = (pending.command, RequestParser::default());
-        parser.step(bytes, &LIMITS).expect("it was parsed before");
+        parser.step(bytes, &IN_PLACE_LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
-        let key = keys::of(command, args).next().unwrap_or(args.at(0));
+        let key = keys::find(command, args).next().unwrap_or(args.at(0));
         let scope = state.mode().scope_of(command, pending.database);
         let submitted =
             self.submit_keyed(command, pending.access, scope, key, Slot::of_key(key), args);

@@ -10,7 +10,7 @@ use sunstar_commands::{Command, Flags, Id};
 use super::loading::Loading;
 use super::state::Context;
 use crate::connection::Connection;
-use crate::node::Mode;
+use crate::node::RedisMode;
 use crate::protocol::{NO_MAJORITY, Verdict};
 
 /// A shorter outage than this fails no health check, so that elections and quick restarts pass unnoticed.
@@ -24,7 +24,6 @@ const NODE_REMOVED_ERROR: &str =
     "LOADING this node was removed from the cluster: connect to another node";
 
 impl Context {
-    /// Records the start or the end of an outage.
     pub(crate) fn update_availability(&mut self, freshness: Freshness) {
         let loading = self.health.loading;
         let is_out = freshness == Freshness::Unconfirmed || loading.is_some();
@@ -58,7 +57,7 @@ impl Context {
             return Vec::new();
         }
         self.health.has_served = false;
-        let plain = self.connections.iter().filter(|it| it.mode().forwards() && !it.is_closed);
+        let plain = self.connections.iter().filter(|it| it.mode().proxies() && !it.is_closed);
         let plain: Vec<_> = plain.map(|it| it.id).collect();
         if !plain.is_empty() {
             tracing::warn!(
@@ -71,8 +70,8 @@ impl Context {
     }
 
     /// Whether data commands on a listener in this `mode` are rejected, as of the last `update_availability`.
-    pub(crate) const fn rejects_data(&self, mode: Mode) -> bool {
-        self.health.refuses_data_commands && mode.forwards()
+    pub(crate) const fn rejects_data_commands(&self, mode: RedisMode) -> bool {
+        self.health.refuses_data_commands && mode.proxies()
     }
 
     /// Rejects a command, and closes its connection after all received commands are answered. On a new connection the
@@ -88,7 +87,7 @@ impl Context {
         }
         let waited = self.now.since(*state.auth.blocked_since.get_or_insert(self.now));
         if !state.input.has_ended && waited < self.settings.timeout && !self.is_removed() {
-            return Err(self.try_later(state));
+            return Err(self.postpone_briefly(state));
         }
         state.input.has_ended = true;
         Err(self.reject_or_abort(state, called, self.no_majority_error()))
@@ -106,10 +105,10 @@ impl Context {
     }
 
     /// Returns the error for a health check, if the outage has exceeded the grace period or is permanent.
-    pub(crate) fn outage_error(&self, mode: Mode) -> Option<String> {
+    pub(crate) fn outage_error(&self, mode: RedisMode) -> Option<String> {
         let since = match mode {
-            Mode::Plain => self.health.plain_unavailable_since,
-            Mode::Cluster => self.health.unavailable_since,
+            RedisMode::Plain => self.health.plain_unavailable_since,
+            RedisMode::Cluster => self.health.unavailable_since,
         };
         let loading = self.health.loading;
         let is_for_good = since.is_some() && loading.is_none() && self.is_removed();
@@ -124,7 +123,7 @@ impl Context {
         state: &mut Connection,
         called: &'static Command,
     ) -> Result<(), Verdict> {
-        if self.rejects_data(state.mode()) && touches_data(called) {
+        if self.rejects_data_commands(state.mode()) && touches_data(called) {
             return self.reject_and_close(state, called);
         }
         // A subscriber's `PING` is a keepalive, not a health check: its connection should survive a short outage.
@@ -138,9 +137,9 @@ impl Context {
         match self.outage_error(state.mode()) {
             Some(error) if is_check || is_held => Err(self.reject_or_abort(state, called, &error)),
             // A start script that waits for the first `PONG` must not get it while the node loads.
-            None if is_check && self.health.loading.is_some() => Err(self.try_later(state)),
+            None if is_check && self.health.loading.is_some() => Err(self.postpone_briefly(state)),
             // If the command were sent to its loading group now, it could time out there.
-            _ if would_wait => Err(self.try_later(state)),
+            _ if would_wait => Err(self.postpone_briefly(state)),
             _ => Ok(()),
         }
     }

@@ -9,10 +9,10 @@ use sunstar_commands::{Command, Id};
 
 use super::calls::Submitter;
 use super::loading::Availability;
-use super::messages::{Content, Message, Pause};
+use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{CHUNK_BYTES, Connection, Connections};
-use crate::node::{Listeners, Mode, Outages, Parameter, Settings, View};
+use crate::node::{Listeners, Outages, Parameter, RedisMode, Settings, View};
 use crate::plan::Steps;
 use crate::protocol::{MemoryBudget, Verdict};
 use crate::stats::Stats;
@@ -20,7 +20,6 @@ use crate::stats::Stats;
 /// The bits of a client's ID that number it within its node.
 const LOCAL_ID_BITS: u32 = 40;
 
-/// The state that all subsystems of a gateway share.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) settings: Settings,
@@ -41,8 +40,8 @@ pub(crate) struct Context {
     pub(crate) calls: Submitter,
     pub(crate) stats: Stats,
     pub(crate) outbox: Outbox,
-    pub(crate) postponed: Postponed,
-    pub(crate) flow: FlowControl,
+    pub(crate) postponed: PostponedClients,
+    pub(crate) flow_control: FlowControl,
     pub(crate) budget: MemoryBudget,
     pub(crate) health: Availability,
     /// When clients were last checked for being silent or slow.
@@ -53,7 +52,7 @@ pub(crate) struct Context {
 
 /// Connections whose next command is held back, and what they wait for.
 #[derive(Debug, Default)]
-pub(crate) struct Postponed {
+pub(crate) struct PostponedClients {
     pub(crate) connections: Vec<ConnectionId>,
     pub(crate) pause: Option<Pause>,
     /// When the postponed commands are tried again; set while any waits for the users, the login throttle or a group.
@@ -66,7 +65,7 @@ pub(crate) struct FlowControl {
     /// The connections that have copied bytes in this event-loop turn, and continue in the next.
     pub(super) copying_connections: Vec<ConnectionId>,
     /// The connections whose input is paused because of unread replies. They are rechecked at `check_at`.
-    pub(super) paused: BTreeSet<ConnectionId>,
+    pub(super) paused_connections: BTreeSet<ConnectionId>,
     pub(crate) check_at: Option<Time>,
     /// The time until which this core reports a shortage of the memory budget.
     pub(crate) shortage_until: Time,
@@ -76,7 +75,7 @@ pub(crate) struct FlowControl {
 
 impl FlowControl {
     /// Whether a connection may copy more bytes in this event-loop turn.
-    pub(crate) const fn may_copy(state: &Connection) -> bool {
+    pub(crate) const fn has_copy_budget(state: &Connection) -> bool {
         state.copied_bytes < CHUNK_BYTES
     }
 
@@ -90,7 +89,7 @@ impl FlowControl {
 
 impl Context {
     pub(crate) fn new(settings: Settings, view: View) -> Self {
-        let budget = MemoryBudget::new(settings.memory);
+        let budget = MemoryBudget::new(settings.memory_max);
         Self {
             listeners: Listeners::new(&settings),
             is_single_group: view.is_single_group(),
@@ -105,8 +104,8 @@ impl Context {
             calls: Submitter::new(&settings, &budget),
             stats: Stats::new(settings.core, settings.smp),
             outbox: Outbox::default(),
-            postponed: Postponed::default(),
-            flow: FlowControl::default(),
+            postponed: PostponedClients::default(),
+            flow_control: FlowControl::default(),
             budget,
             health: Availability::default(),
             clients_checked_at: Time(0),
@@ -122,7 +121,8 @@ impl Context {
 
     /// The bytes of state that the node may hold.
     pub(crate) fn memory_max(&self) -> u64 {
-        maxmemory(&self.stored).map_or(self.settings.memory, |it| it.min(self.settings.memory))
+        maxmemory(&self.stored)
+            .map_or(self.settings.memory_max, |it| it.min(self.settings.memory_max))
     }
 
     /// Whether the cluster has switched on a setting that is off by default.
@@ -145,7 +145,6 @@ impl Context {
         u16::try_from(local % u64::from(self.settings.smp)).expect("below smp")
     }
 
-    /// The current wall time.
     pub(crate) const fn wall_time(&self) -> WallTime {
         WallTime(self.settings.wall_offset + self.now.0)
     }
@@ -158,8 +157,8 @@ impl Context {
 
     /// Whether the node is shutting down and refuses new commands in this `mode`, because it cannot redirect them.
     #[inline]
-    pub(crate) fn is_draining(&self, mode: Mode) -> bool {
-        self.is_stopping && (mode.forwards() || self.view.map.nodes.len() == 1)
+    pub(crate) fn is_draining(&self, mode: RedisMode) -> bool {
+        self.is_stopping && (mode.proxies() || self.view.map.nodes.len() == 1)
     }
 
     /// Rejects a command without executing it. Rejecting `EXEC` also discards the transaction.
@@ -190,14 +189,13 @@ impl Context {
         Verdict::Rejected
     }
 
-    /// Whether the group of a slot may be unable to answer.
     #[inline]
     pub(crate) fn seems_down(&self, slot: Slot) -> bool {
         self.outages.is_slot_down(&self.view, slot)
     }
 
     /// The slot for a call without keys: one that is led here, if there is any, and whose group does not seem down.
-    pub(crate) fn any_slot(&self, mode: Mode) -> Slot {
+    pub(crate) fn keyless_call_slot(&self, mode: RedisMode) -> Slot {
         let steps = self.new_steps(mode, 0);
         let first = steps.first_served_slot(0).unwrap_or_default();
         if !self.seems_down(first) {
@@ -209,33 +207,32 @@ impl Context {
     }
 
     /// An empty list of steps, for a multi-step command to fill.
-    pub(crate) fn new_steps(&self, mode: Mode, database: u8) -> Steps<'_> {
+    pub(crate) fn new_steps(&self, redis_mode: RedisMode, database: u8) -> Steps<'_> {
         Steps {
             view: &self.view,
             outages: &self.outages,
             now: self.now,
             wall_time: self.wall_time(),
-            mode,
+            redis_mode,
             database,
-            free_budget: self.budget.available(),
+            free_budget: self.budget.available_bytes(),
             string_max: self.stats.parameters.get_usize(Parameter::ArgumentBytesMax),
             has_later_command: false,
             is_exclusive: false,
-            rules: self.rules,
-            call_bytes_max: self.calls.core.call_max(),
+            version_rules: self.rules,
+            call_bytes_max: self.calls.client.call_max(),
             in_flight: 0,
             script_events: Vec::new(),
             requests: Vec::new(),
         }
     }
 
-    /// The other cores of this node.
     pub(crate) fn other_cores(&self) -> impl Iterator<Item = u16> + use<> {
         let own = self.settings.core;
         (0..self.settings.smp).filter(move |&core| core != own)
     }
 
-    pub(crate) fn send_to(&mut self, core: u16, content: Content) {
+    pub(crate) fn send_to(&mut self, core: u16, content: MessageBody) {
         self.outbox.emit(Output::ToCore { core, message: Message(content) });
     }
 }

@@ -28,8 +28,10 @@ impl Context {
     /// Changes a node-local setting. Groups cannot see such settings, so a lowered `proto-max-bulk-len` goes with each
     /// call.
     pub(crate) fn change_parameter(&mut self, change: Assignment) {
-        self.stats.parameters.change(change);
-        self.calls.core.limit_strings(self.stats.parameters.get_usize(Parameter::ArgumentBytesMax));
+        self.stats.parameters.apply_change(change);
+        self.calls
+            .client
+            .limit_strings(self.stats.parameters.get_usize(Parameter::ArgumentBytesMax));
     }
 
     /// Submits a single-slot command. Returns its ticket and the shape of its reply, or the error to reply with.
@@ -45,7 +47,7 @@ impl Context {
         let has_plain_key = (1..=KEY_MAX).contains(&key.len());
         let needs_call = args.is_long()
             || reach.mode == AccessMode::LoggedRead
-            || self.calls.core.limits_strings() && command.id == Id::APPEND;
+            || self.calls.client.limits_strings() && command.id == Id::APPEND;
         let may_be_native = scope.database == 0 && has_plain_key && !needs_call;
         let native = if may_be_native { native_command(command.id, key, args)? } else { None };
         let (ticket, shape) = if let Some((native, shape)) = native {
@@ -56,7 +58,7 @@ impl Context {
             let (key, reads) = (has_plain_key.then_some(key), reach.mode == AccessMode::Read);
             let ticket = self.submit_arguments(slot, key, &head, args.skip(1), reads);
             self.calls.buffer = head;
-            (ticket, Shape::Reply)
+            (ticket, Shape::Raw)
         };
         Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
     }
@@ -92,13 +94,13 @@ impl Context {
         if call.len() > LONG_CALL_MAX {
             return Err(CommandError::CallTooLong(call.len()));
         }
-        if !self.calls.core.is_long(call.len()) {
+        if !self.calls.client.is_long(call.len()) {
             return call.with_flat(|call| {
                 self.submit(client::Command::CallSlot { slot, call, reads }, Some(slot))
             });
         }
         let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
-        self.calls.chunked.push(ticket, slot, call, reads);
+        self.calls.long_calls.push(ticket, slot, call, reads);
         Ok(ticket)
     }
 
@@ -106,21 +108,21 @@ impl Context {
     ///
     /// All commands on the slot that arrived together get the same error, even if this node becomes the leader meanwhile.
     /// Otherwise the last one could run here, before the earlier ones that the client sends again.
-    pub(crate) fn moved(
+    pub(crate) fn redirect(
         &self,
         state: &mut Connection,
         slot: Slot,
         way: AccessMode,
     ) -> Option<String> {
-        if state.mode().forwards() || state.modes.read_only && way == AccessMode::Read {
+        if state.mode().proxies() || state.modes.read_only && way == AccessMode::Read {
             return None;
         }
-        if let Some(said) = state.input.redirects.get(&slot) {
+        if let Some(said) = state.input.moved_errors.get(&slot) {
             return Some(said.clone());
         }
         let (host, port) = self.view.redirect_address(slot, state.client.listener.index)?;
         let said = format!("MOVED {slot} {host}:{port}");
-        state.input.redirects.insert(slot, said.clone());
+        state.input.moved_errors.insert(slot, said.clone());
         Some(said)
     }
 
@@ -139,7 +141,7 @@ impl Context {
 
     /// Gives the client core the source of a script that this ticket's call names by hash, in case the group lacks it.
     pub(crate) fn attach_script_source(&mut self, ticket: usize, source: &ScriptSource) {
-        self.calls.core.lend_source(ticket as u64, &source.name, &source.text);
+        self.calls.client.lend_source(ticket as u64, &source.name, &source.text);
     }
 
     /// Marks a submitted single-group call as in flight, or rejects its command if the submission failed.
@@ -182,7 +184,8 @@ impl Context {
         slot: Option<Slot>,
     ) -> Result<usize, CommandError> {
         let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
-        let taken = self.calls.core.submit_with_tail(self.now, ticket as u64, (native, tail), slot);
+        let taken =
+            self.calls.client.submit_with_tail(self.now, ticket as u64, (native, tail), slot);
         if taken.is_err() && ticket < self.calls.pending.len() {
             self.calls.free_tickets.push(ticket);
         }
@@ -220,9 +223,9 @@ impl Context {
         let native = client::Command::CallSlot { slot, call, reads: false };
         let ticket = self.submit(native, Some(slot));
         // A client's next command must not depend on this unrelated call having run.
-        self.calls.core.break_chain();
+        self.calls.client.break_chain();
         let Ok(ticket) = ticket else { return };
-        self.put_in_flight(ticket, self.detached_pending(AccessMode::Write.on(slot)));
+        self.put_in_flight(ticket, self.detached_pending(AccessMode::Write.on_slot(slot)));
     }
 
     /// The [`Pending`] of a call that no client waits for.
@@ -230,7 +233,7 @@ impl Context {
         Pending {
             connection: NO_CONNECTION,
             index: 0,
-            silent: true,
+            no_reply: true,
             shape: Shape::Ok,
             command: Id::UNWATCH.command(),
             access,
@@ -241,7 +244,6 @@ impl Context {
     }
 }
 
-/// Builds a call from `head` followed by `args`.
 pub(crate) fn build_call(head: Vec<u8>, args: Args<'_>) -> Rope {
     let mut call = Rope::from(head);
     args.append_to(&mut call);
@@ -259,7 +261,7 @@ pub(crate) fn write_call_prefix(scope: Scope, command: &Command, call: &mut Vec<
     call[name..].make_ascii_uppercase();
 }
 
-/// The native operation that does the same as a command, if any, and the shape of its reply. It is shorter than a call.
+/// Returns a command's equivalent native operation, if any, and its reply shape. It is shorter than a generic call.
 fn native_command<'a>(
     id: Id,
     key: &'a [u8],

@@ -1,11 +1,11 @@
 //! Sends requests to the node's other cores, and handles theirs.
 
-use sunstar_acl::{EditAnswer, Reason};
+use sunstar_acl::{DenialReason, EditAnswer};
 use sunstar_base::Time;
 
 use crate::commands::handle_client_request;
 use crate::connection::Connection;
-use crate::context::{Content, CoreQuery, CoreReply, Message, Output};
+use crate::context::{CoreQuery, CoreReply, Message, MessageBody, Output};
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
 use crate::node_wide::Broadcast;
@@ -29,11 +29,11 @@ impl Gateway {
     /// requesting connection is back in the table and is included. `figures` returns this core's statistics.
     #[cold]
     pub(super) fn process_core_request(&mut self, figures: &dyn Fn() -> NodeStats) {
-        if let Some((from, ticket, question)) = self.broadcasts.incoming.pop_front() {
-            let response = self.answer(&question, figures);
-            self.cx.send_to(from, Content::Response { ticket, response });
+        if let Some((from, ticket, question)) = self.broadcasts.incoming_requests.pop_front() {
+            let response = self.respond(&question, figures);
+            self.cx.send_to(from, MessageBody::Response { ticket, response });
         } else if let Some((ticket, question)) = self.broadcasts.send_next(&mut self.cx) {
-            let own = self.answer(&question, figures);
+            let own = self.respond(&question, figures);
             self.handle_response(ticket, own);
         }
     }
@@ -42,22 +42,24 @@ impl Gateway {
     pub fn on_message(&mut self, from: u16, Message(content): Message, now: Time) {
         self.cx.advance_time(now);
         match content {
-            Content::Request { ticket, request } => {
-                self.broadcasts.incoming.push_back((from, ticket, request));
+            MessageBody::Request { ticket, request } => {
+                self.broadcasts.incoming_requests.push_back((from, ticket, request));
             }
-            Content::Response { ticket, response } => self.handle_response(ticket, response),
-            Content::HasMonitors(listens) => self.monitors.set_core_monitoring(from, listens),
-            Content::MonitorLines(lines) => self.monitors.deliver_lines(&mut self.cx, &lines),
-            Content::HasTrackers(tracks) => {
+            MessageBody::Response { ticket, response } => self.handle_response(ticket, response),
+            MessageBody::HasMonitors(listens) => self.monitors.set_core_monitoring(from, listens),
+            MessageBody::MonitorLines(lines) => self.monitors.deliver_lines(&mut self.cx, &lines),
+            MessageBody::HasTrackers(tracks) => {
                 self.tracker.set_core_tracking(&mut self.cx, from, tracks)
             }
-            Content::ChangedKeys(changes) => self.tracker.receive_changes(changes),
-            Content::Barrier(number) => self.cx.send_to(from, Content::BarrierPassed(number)),
-            Content::BarrierPassed(number) => self.barriers.mark_caught_up(number),
-            Content::Invalidations { source, target, stale } => {
-                self.tracker.deliver_redirected(&mut self.cx, from, source, target, &stale);
+            MessageBody::ChangedKeys(changes) => self.tracker.receive_changes(changes),
+            MessageBody::Barrier(number) => {
+                self.cx.send_to(from, MessageBody::BarrierPassed(number))
             }
-            Content::TargetGone { source, target } => target_gone(&mut self.cx, source, target),
+            MessageBody::BarrierPassed(number) => self.tracking_barriers.mark_caught_up(number),
+            MessageBody::Invalidations { source, target, stale_keys } => {
+                self.tracker.deliver_redirected(&mut self.cx, from, source, target, &stale_keys);
+            }
+            MessageBody::TargetGone { source, target } => target_gone(&mut self.cx, source, target),
         }
     }
 
@@ -66,7 +68,8 @@ impl Gateway {
         let Some(inquiry) = self.broadcasts.add_reply(ticket, part, self.cx.settings.smp) else {
             return;
         };
-        let Broadcast { reply, request, next: then, mut replies, merged, compose } = inquiry;
+        let Broadcast { reply, request, next: then, mut replies, merged, reply_fn: compose } =
+            inquiry;
         if let (Some(next), [CoreReply::UsersEdited(Ok(_))]) = (then, &replies[..]) {
             return self.broadcasts.enqueue(reply, next, compose);
         }
@@ -77,14 +80,15 @@ impl Gateway {
         self.cx.complete_deferred(&reply, |cx, writer| compose(cx, replies, writer));
     }
 
-    /// Executes an all-cores request on this core.
-    fn answer(&mut self, question: &CoreQuery, figures: &dyn Fn() -> NodeStats) -> CoreReply {
+    fn respond(&mut self, question: &CoreQuery, figures: &dyn Fn() -> NodeStats) -> CoreReply {
         let cx = &mut self.cx;
         match question {
             CoreQuery::ListClients(_) | CoreQuery::Kill(_) | CoreQuery::Unblock(..) => {
                 return CoreReply::Clients(handle_client_request(self, question));
             }
-            CoreQuery::Report => return CoreReply::Report(Box::new(self.report(&figures()))),
+            CoreQuery::Stats => {
+                return CoreReply::StatsReport(Box::new(self.stats_report(&figures())));
+            }
             CoreQuery::SlowCommands => {
                 return CoreReply::SlowCommands(cx.stats.slow_log.commands.clone());
             }
@@ -92,7 +96,7 @@ impl Gateway {
             CoreQuery::ResetLatencies(events) => {
                 return CoreReply::Latencies(cx.stats.latencies.reset(events));
             }
-            CoreQuery::AclLog => return CoreReply::AclLog(self.access.acl_log_entries(cx)),
+            CoreQuery::AclLog => return CoreReply::AclLog(self.acl.acl_log_entries(cx)),
             CoreQuery::EnableTracking(core, options) => {
                 self.tracker.set_core_tracking(cx, *core, true);
                 let target = options.as_ref().and_then(|options| options.redirect);
@@ -100,40 +104,40 @@ impl Gateway {
                     target.is_some_and(|id| self.tracker.find_target(cx, id)),
                 );
             }
-            CoreQuery::Pause(pause) => cx.set_pause(*pause),
+            CoreQuery::PauseClients(pause) => cx.set_pause(*pause),
             CoreQuery::SetConfig(changes) => {
                 for &change in changes {
                     cx.change_parameter(change);
                 }
-                self.access.limit_acl_log(cx);
+                self.acl.limit_acl_log(cx);
             }
             CoreQuery::ResetStatistics => cx.stats.statistics.reset(&figures()),
             CoreQuery::ResetSlowLog => cx.stats.slow_log.commands.clear(),
-            CoreQuery::ResetAclLog => self.access.guard.borrow_mut().log.clear(),
+            CoreQuery::ResetAclLog => self.acl.acl.borrow_mut().log.clear(),
             CoreQuery::FlushScripts => self.scripts.cache.clear(),
             CoreQuery::PurgeMemory => cx.outbox.emit(Output::PurgeMemory),
-            CoreQuery::EditUsers(_) | CoreQuery::Export(_) => unreachable!("no core is asked"),
+            CoreQuery::EditUsers(_) | CoreQuery::ExportRdb(_) => unreachable!("no core is asked"),
         }
         CoreReply::Done
     }
 
-    fn report(&self, figures: &NodeStats) -> Report {
+    fn stats_report(&self, figures: &NodeStats) -> Report {
         let clients = || self.cx.connections.iter();
         let watched =
             || clients().map(|client| client.multi.watched.len()).filter(|&keys| keys > 0);
         let mut statistics = self.cx.stats.statistics.clone();
-        statistics.expired = figures.expired_keys.saturating_sub(statistics.expired);
-        statistics.evicted = figures.evicted_keys.saturating_sub(statistics.evicted);
-        let mut blocking = BlockingCounts::default();
+        statistics.expired_keys = figures.expired_keys.saturating_sub(statistics.expired_keys);
+        statistics.evicted_keys = figures.evicted_keys.saturating_sub(statistics.evicted_keys);
+        let mut blocking_counts = BlockingCounts::default();
         for client in clients().filter(|client| !client.is_closed) {
             let watchers = client.blocking.cross_group.iter().flat_map(|it| &it.watchers);
             let calls = watchers.filter(|it| !it.key_positions.is_empty()).map(|it| &it.command);
-            for call in calls.chain(client.blocking.blocked.iter().map(|it| &it.wait.command)) {
-                blocking.count(client.modes.database, call);
+            for call in calls.chain(client.blocking.in_group.iter().map(|it| &it.wait.command)) {
+                blocking_counts.add_call_keys(client.modes.database, call);
             }
         }
         Report {
-            blocking,
+            blocking_counts,
             statistics,
             node_stats: *figures,
             peak_bytes: self.cx.stats.peak_bytes,
@@ -148,8 +152,8 @@ impl Gateway {
             tracking: self.tracker.counts(&self.cx),
             pubsub: self.pubsub.counts(),
             scripts: [0; 3],
-            denied: [Reason::Command, Reason::Key, Reason::Channel]
-                .map(|reason| self.access.guard().log.total(reason)),
+            acl_denials: [DenialReason::Command, DenialReason::Key, DenialReason::Channel]
+                .map(|reason| self.acl.acl().log.denial_count(reason)),
         }
     }
 }

@@ -5,13 +5,13 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
-    CHUNK_BYTES, ClientPhase, Connection, Execution, LongReply, Pending, Progress, Shape,
-    UNREAD_MAX,
+    CHUNK_BYTES, ClientPhase, Connection, Execution, LongReply, Pending, Shape, UNREAD_MAX,
+    WaitStep,
 };
 use crate::context::{DropReason, FlowControl, Output};
 use crate::gateway::Gateway;
 use crate::plan::AccessMode;
-use crate::protocol::{CallResult, Refusal, Shared, reply_of, split_exec_reply};
+use crate::protocol::{CallResult, Refusal, SharedBytes, reply_or_failure, split_exec_reply};
 use crate::routing::handle_watcher_outcome;
 use crate::stats::Timing;
 use crate::tracking::{record_executed, record_write};
@@ -22,7 +22,6 @@ const SEND_BYTES_MAX: usize = 2 << 20;
 /// The size in bytes at which a lock-ordered pipeline's buffered replies are sent without waiting for the rest.
 const FLUSH_THRESHOLD: usize = 16 << 10;
 
-/// The maximum number of reply buffers that are kept for reuse.
 const SPARE_BUFFERS_MAX: usize = 256;
 
 /// The largest capacity of a reply buffer that is kept for reuse. Larger replies cost more to copy than to allocate.
@@ -42,17 +41,17 @@ impl Gateway {
 
     /// Turns every outcome that has arrived into its reply.
     pub(super) fn process_completions(&mut self) {
-        let at = self.cx.wall_time();
+        let end = self.cx.wall_time();
         // Consecutive completions usually belong to one connection, so cache its lookup.
         let mut current: Option<&mut Connection> = None;
-        while let Some(mut completion) = self.cx.calls.core.poll_completion() {
+        while let Some(mut completion) = self.cx.calls.client.poll_completion() {
             let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
             let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
-            self.cx.calls.chunked.release_charge(ticket);
-            self.cx.outages.record(&self.cx.view, pending.access.target, &completion.outcome);
+            self.cx.calls.long_calls.release_charge(ticket);
+            self.cx.outages.record(&self.cx.view, pending.access.call_slot, &completion.outcome);
             if pending.shape == Shape::Watcher {
-                let outcome = reply_of(&completion.outcome).map(<[u8]>::to_vec);
+                let outcome = reply_or_failure(&completion.outcome).map(<[u8]>::to_vec);
                 current = None;
                 handle_watcher_outcome(&mut self.cx, pending.connection, ticket, outcome);
                 continue;
@@ -61,7 +60,7 @@ impl Gateway {
                 current = None;
                 self.cx.connections.record_failure(&pending, &completion.outcome, self.cx.now);
             }
-            if let Shape::Sequenced(call) = pending.shape {
+            if let Shape::ToSequencer(call) = pending.shape {
                 current = None;
                 let (connections, outcome) = (&mut self.cx.connections, &completion.outcome);
                 match self.router.sequencer.handle(connections, call, pending, outcome, self.cx.now)
@@ -82,7 +81,7 @@ impl Gateway {
                 if applied.value.len() > CLIENT_FRAME_BODY_MAX {
                     current = None;
                     if let Some(state) = self.cx.connections.get_mut(pending.connection) {
-                        state.burst.try_requeue(&pending, &completion);
+                        state.batch.try_requeue(&pending, &completion);
                     }
                     let number = applied.number;
                     self.complete_long_reply(ticket, pending, number, executed);
@@ -99,26 +98,27 @@ impl Gateway {
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
-            if matches!(pending.shape, Shape::Step { .. } | Shape::Sequenced(_)) {
-                let outcome = reply_of(&completion.outcome);
-                let outcome = outcome.map(|it| Shared::charged(it.to_vec(), &self.cx.budget));
+            if matches!(pending.shape, Shape::Step { .. } | Shape::ToSequencer(_)) {
+                let outcome = reply_or_failure(&completion.outcome);
+                let outcome =
+                    outcome.map(|it| SharedBytes::with_budget(it.to_vec(), &self.cx.budget));
                 current = None;
                 record_executed(&mut self.cx, pending.connection, executed);
                 self.dispatch_reply(pending, outcome);
                 continue;
             }
             if pending.is_blocking() {
-                let progress = Progress::from_outcome(&completion.outcome);
+                let progress = WaitStep::from_outcome(&completion.outcome);
                 current = None;
                 self.advance_wait(ticket, pending, progress);
                 continue;
             }
             if current.as_ref().is_none_or(|state| state.id != pending.connection) {
                 current = self.cx.connections.get_mut(pending.connection);
-                self.cx.outbox.answered.push(pending.connection);
+                self.cx.outbox.answered_connections.push(pending.connection);
             }
             let Some(state) = &mut current else { continue };
-            if state.burst.try_requeue(&pending, &completion) {
+            if state.batch.try_requeue(&pending, &completion) {
                 continue;
             }
             if let (Some(tracking), Some(executed)) = (&mut state.tracking, executed) {
@@ -128,20 +128,25 @@ impl Gateway {
                 state.replies.out = self.cx.outbox.spare_buffers.pop().unwrap_or_default();
             }
             if pending.shape == Shape::Partial {
-                let replies =
-                    reply_of(&completion.outcome).map(|it| split_exec_reply(&it.to_vec().into()));
+                let replies = reply_or_failure(&completion.outcome)
+                    .map(|it| split_exec_reply(&it.to_vec().into()));
                 let reply = state.store_exec_replies(replies);
-                state.complete_with(pending.index, pending.silent, Some(reply));
+                state.complete_with(pending.index, pending.no_reply, Some(reply));
             } else {
-                state.complete(pending.index, pending.silent, |writer| {
+                state.complete(pending.index, pending.no_reply, |writer| {
                     pending.write_reply(&completion.outcome, writer);
                 });
             }
-            let took = self.cx.now.since(pending.start);
-            self.cx.stats.complete(state, pending.index, pending.command, Timing { at, took });
+            let elapsed = self.cx.now.since(pending.start);
+            self.cx.stats.record_completed(
+                state,
+                pending.index,
+                pending.command,
+                Timing { end, elapsed },
+            );
         }
-        while let Some(connection) = self.cx.outbox.answered.pop() {
-            self.cx.resume(connection);
+        while let Some(connection) = self.cx.outbox.answered_connections.pop() {
+            self.cx.resume_connection(connection);
         }
     }
 
@@ -154,19 +159,19 @@ impl Gateway {
         number: i64,
         executed: Option<Execution>,
     ) {
-        let (buffer, range) = self.cx.calls.core.take_long_value().expect("no frame holds it");
+        let (buffer, range) = self.cx.calls.client.take_long_value().expect("no frame holds it");
         // The command has run, so only a read may still fail for lack of memory: a write must get its reply.
         let is_read = matches!(pending.access.mode, AccessMode::Read | AccessMode::LoggedRead);
-        let fetching = self.cx.calls.core.fetching();
+        let fetching = self.cx.calls.client.fetching();
         self.cx.calls.fetch_charge = self.cx.budget.charge(fetching);
-        let reply = if is_read && !self.cx.budget.admits(buffer.len()) {
+        let reply = if is_read && !self.cx.budget.can_fit(buffer.len()) {
             Err(Refusal::OverBudget.into())
         } else {
-            Ok(Shared::charged(buffer, &self.cx.budget).slice(range))
+            Ok(SharedBytes::with_budget(buffer, &self.cx.budget).slice(range))
         };
         if pending.is_blocking() {
             let (reply, is_saved) = (reply.expect("it is no read"), number == Applied::SERVED);
-            return self.advance_wait(ticket, pending, Progress::Replied { reply, is_saved });
+            return self.advance_wait(ticket, pending, WaitStep::Replied { reply, is_saved });
         }
         record_executed(&mut self.cx, pending.connection, executed);
         self.dispatch_reply(pending, reply);
@@ -179,19 +184,19 @@ impl Gateway {
         {
             self.dispatch_reply(pending, reply);
         }
-        self.cx.outbox.answered.dedup();
-        while let Some(connection) = self.cx.outbox.answered.pop() {
-            self.cx.resume(connection);
+        self.cx.outbox.answered_connections.dedup();
+        while let Some(connection) = self.cx.outbox.answered_connections.pop() {
+            self.cx.resume_connection(connection);
         }
     }
 
     /// Passes a reply that has a buffer of its own to its client, its multi-step command or the sequencer.
     fn dispatch_reply(&mut self, pending: Pending, reply: CallResult) {
         match pending.shape {
-            Shape::Step { number, step } => {
-                return self.router.handle_step(&mut self.cx, number, step, reply, pending);
+            Shape::Step { job_id, step } => {
+                return self.router.handle_step(&mut self.cx, job_id, step, reply, pending);
             }
-            Shape::Sequenced(call) => {
+            Shape::ToSequencer(call) => {
                 let lookups = self.router.sequencer.handle_read_reply(
                     &mut self.cx.connections,
                     pending.connection,
@@ -202,26 +207,28 @@ impl Gateway {
             }
             _ => {}
         }
-        let when = Timing { at: self.cx.wall_time(), took: self.cx.now.since(pending.start) };
+        let when = Timing { end: self.cx.wall_time(), elapsed: self.cx.now.since(pending.start) };
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
-        let Pending { index, silent, .. } = pending;
+        let Pending { index, no_reply, .. } = pending;
         match (pending.shape, reply) {
-            (Shape::Value, Ok(value)) => state.complete_long(index, silent, LongReply::bulk(value)),
+            (Shape::Value, Ok(value)) => {
+                state.complete_long(index, no_reply, LongReply::bulk(value))
+            }
             (shape, outcome) => {
-                let reply = state.reply_to(shape, outcome);
-                state.complete_with(index, silent, Some(reply));
+                let reply = state.outcome_to_reply(shape, outcome);
+                state.complete_with(index, no_reply, Some(reply));
             }
         }
-        self.cx.stats.complete(state, index, pending.command, when);
-        self.cx.outbox.answered.push(pending.connection);
+        self.cx.stats.record_completed(state, index, pending.command, when);
+        self.cx.outbox.answered_connections.push(pending.connection);
     }
 
     /// Handles the outcome of a step of a blocking command, or of pushing its elements back.
-    fn advance_wait(&mut self, ticket: usize, pending: Pending, progress: Progress) {
-        match self.blocking.push_backs.remove(&ticket) {
-            Some(it) => self.blocking.advance_push_back(&mut self.cx, ticket, it, progress),
+    fn advance_wait(&mut self, ticket: usize, pending: Pending, progress: WaitStep) {
+        match self.pops.push_backs.remove(&ticket) {
+            Some(it) => self.pops.advance_push_back(&mut self.cx, ticket, it, progress),
             None => {
-                self.blocking.advance_blocked(&mut self.cx, &mut self.tracker, pending, progress);
+                self.pops.advance_blocked(&mut self.cx, &mut self.tracker, pending, progress);
             }
         }
     }
@@ -229,9 +236,9 @@ impl Gateway {
     /// Returns the next output for a connection that needs flushing: its replies, and then perhaps its close.
     pub(super) fn next_output(&mut self, connection: ConnectionId) -> Option<Output> {
         let mut state = self.cx.connections.get_mut(connection)?;
-        if let Some(redirection) = state.redirection_mut().filter(|it| !it.pending.is_empty()) {
-            let (target, owed) = (redirection.target, std::mem::take(&mut redirection.pending));
-            self.tracker.redirect(&mut self.cx, connection, target, owed);
+        if let Some(redirection) = state.redirection_mut().filter(|it| !it.unsent.is_empty()) {
+            let (target, owed) = (redirection.target, std::mem::take(&mut redirection.unsent));
+            self.tracker.redirect_invalidations(&mut self.cx, connection, target, owed);
             return self.next_output(connection);
         }
         // The reply to a write waits for its invalidations, because the client would look into its cache at once.
@@ -240,7 +247,7 @@ impl Gateway {
         }
         let replies = &state.replies;
         let is_much = replies.out.len() > SEND_BYTES_MAX || replies.unsent_bytes >= UNREAD_MAX;
-        if is_much || !replies.chunked.is_empty() {
+        if is_much || !replies.chunked_output.is_empty() {
             if self.needs_chunking(connection) {
                 return self.next_chunk(connection);
             }
@@ -249,7 +256,7 @@ impl Gateway {
         if state.is_closing && state.all_answered() && !state.is_closed {
             self.cx.outbox.emit(Output::Close { connection });
         }
-        let is_kept = state.burst.pacing.awaited_phase == Some(ClientPhase::Running)
+        let is_kept = state.batch.pacing.awaited_phase == Some(ClientPhase::Running)
             && state.replies.out.len() < FLUSH_THRESHOLD;
         if state.replies.out.is_empty() || is_kept {
             return None;
@@ -258,7 +265,7 @@ impl Gateway {
         self.cx.stats.statistics.bytes_out += bytes.len() as u64;
         self.cx.stats.statistics.socket_writes += 1;
         if state.replies.is_full {
-            self.cx.outbox.ready.push_back(connection);
+            self.cx.outbox.runnable.push_back(connection);
         }
         Some(Output::Send { connection, bytes })
     }
@@ -269,9 +276,9 @@ impl Gateway {
         let state = self.cx.connections.get(connection).expect("the caller found it");
         let bytes = state.replies.out.len();
         let is_ahead = self.cx.is_stuck(state) && !state.receives_pushes();
-        !state.replies.chunked.is_empty()
+        !state.replies.chunked_output.is_empty()
             || (bytes > SEND_BYTES_MAX || is_ahead && bytes > 0)
-                && bytes <= self.cx.budget.available()
+                && bytes <= self.cx.budget.available_bytes()
     }
 
     /// Appends a connection's new output to its chunked output, and returns the next chunk if the socket can take it.
@@ -279,31 +286,31 @@ impl Gateway {
     fn next_chunk(&mut self, connection: ConnectionId) -> Option<Output> {
         let state = self.cx.connections.get_mut(connection)?;
         let mut bytes = std::mem::take(&mut state.replies.out);
-        // Only very large output and push messages can outgrow the budget. In other cases the next commands wait.
+        // Only very large output and push messages can exceed the memory budget; backpressure bounds other replies.
         let may_grow = bytes.len() > SEND_BYTES_MAX || state.receives_pushes();
-        if may_grow && !self.cx.budget.admits(bytes.len()) {
+        if may_grow && !self.cx.budget.can_fit(bytes.len()) {
             return Some(Output::Disconnect { connection, reason: DropReason::OverBudget });
         }
         bytes.shrink_to_fit();
-        state.replies.chunked.push_bytes(Shared::charged(bytes, &self.cx.budget));
+        state.replies.chunked_output.push_bytes(SharedBytes::with_budget(bytes, &self.cx.budget));
         if state.replies.unsent_bytes >= CHUNK_BYTES {
             self.cx.check_output_limit(connection);
             return None;
         }
-        if !FlowControl::may_copy(state) {
+        if !FlowControl::has_copy_budget(state) {
             return None;
         }
-        let Ok((bytes, wants_receipt)) = state.replies.chunked.next_chunk() else {
+        let Ok((bytes, wants_receipt)) = state.replies.chunked_output.next_chunk() else {
             let reason = DropReason::Other("a long reply cannot be read");
             return Some(Output::Disconnect { connection, reason });
         };
-        self.cx.flow.record_copied(state, bytes.len());
+        self.cx.flow_control.record_copied(state, bytes.len());
         self.cx.stats.statistics.bytes_out += bytes.len() as u64;
         self.cx.stats.statistics.socket_writes += 1;
         self.cx.outbox.to_flush.push(connection);
-        if state.replies.chunked.is_empty() && state.replies.unsent_bytes == 0 {
-            // The driver does not call `unsent` for a socket that takes all bytes at once.
-            state.replies.slow_since = None;
+        if state.replies.chunked_output.is_empty() && state.replies.unsent_bytes == 0 {
+            // The driver does not call `set_unsent_bytes` for a socket that accepts all bytes at once.
+            state.replies.over_soft_limit_since = None;
         }
         Some(if wants_receipt {
             Output::SendAndConfirm { connection, bytes }

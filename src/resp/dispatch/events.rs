@@ -15,11 +15,11 @@ use crate::commands::{announce_changes, serve_broker_batch};
 use crate::connection::{Cancel, Client, Connection};
 use crate::context::{DropReason, Loading, Output};
 use crate::gateway::Gateway;
-use crate::node::{Assignment, Mode, NodeStats, Parameter, Stamp, View};
+use crate::node::{Assignment, NodeStats, Parameter, RedisMode, Stamp, View};
 use crate::plan::{CrossGroupPolicy, Order};
 use crate::planted::{PlantedBug, is_planted};
 use crate::routing::end_cross_group_wait;
-use crate::stats::{CrossGroupTotals, Totals};
+use crate::stats::{CrossGroupTotals, GatewayTotals};
 
 impl Gateway {
     /// Replaces the gateway's view of the cluster.
@@ -29,31 +29,31 @@ impl Gateway {
         let before = std::mem::replace(&mut self.cx.view, view).map;
         if before.epoch != self.cx.view.map.epoch {
             if before.nodes.iter().any(|node| self.cx.view.map.node(node.id) != Some(node)) {
-                self.cx.calls.core.refresh_map();
+                self.cx.calls.client.refresh_map();
             }
             self.cx.is_single_group = self.cx.view.is_single_group();
             self.pubsub.release_shard_channels(&mut self.cx);
         }
         let view = &self.cx.view;
         self.cx.outages.update_view(view);
-        self.cx.calls.core.see_leaders(&|group| view.leader(group), &|node| view.is_up(node));
+        self.cx.calls.client.see_leaders(&|group| view.leader(group), &|node| view.is_up(node));
     }
 
     /// Sets the cluster version that is in force, or will be in a moment. Until then the gateway assumes the newest.
     pub fn set_version(&mut self, version: ClusterVersion) {
         self.cx.rules = version.rules();
-        self.cx.calls.core.mark_chains(self.cx.rules.stops_chains());
+        self.cx.calls.client.mark_chains(self.cx.rules.stops_chains());
         let own = PeerCore { node: self.cx.view.node, core: CoreId(self.cx.settings.core) };
         self.cx
             .calls
-            .core
+            .client
             .limit_links(self.cx.rules.relays_hang_ups().then_some(own), self.cx.settings.smp);
     }
 
     /// Sets the initial values of `proto-max-bulk-len` and `client-query-buffer-limit`.
     pub fn limit_sizes(&mut self, argument_max: u64, command_max: u64) {
         let limits =
-            [(Parameter::ArgumentBytesMax, argument_max), (Parameter::QueryMax, command_max)];
+            [(Parameter::ArgumentBytesMax, argument_max), (Parameter::QueryBufferMax, command_max)];
         for (parameter, bytes) in limits {
             let (value, stamp) = (bytes.cast_signed(), Stamp(Time(0), 0));
             self.cx.change_parameter(Assignment { parameter, value, stamp, is_local: false });
@@ -65,7 +65,7 @@ impl Gateway {
     /// Does nothing while calls that were planned as short are queued, because chunking them would break their order.
     pub fn set_chunk_limits(&mut self, call_max: usize, piece_min: usize) {
         if self.router.is_idle() {
-            self.cx.calls.core.shrink_pieces(call_max, piece_min);
+            self.cx.calls.client.shrink_pieces(call_max, piece_min);
         }
     }
 
@@ -76,8 +76,8 @@ impl Gateway {
     }
 
     /// Sets whether another core is short of memory for long commands and replies, and returns whether this one is.
-    pub fn sync_shortage(&mut self, elsewhere: bool) -> bool {
-        self.cx.flow.shortage_elsewhere = elsewhere;
+    pub fn sync_memory_shortage(&mut self, elsewhere: bool) -> bool {
+        self.cx.flow_control.shortage_elsewhere = elsewhere;
         self.cx.has_memory_shortage()
     }
 
@@ -86,7 +86,7 @@ impl Gateway {
         self.cx.has_pending_copies()
     }
 
-    /// Lets long commands and replies take their next step. Optional: every tick does the same.
+    /// Starts an event-loop turn: continues copying long commands and replies. Optional, as `tick` does this too.
     pub fn begin_turn(&mut self, now: Time) {
         self.cx.advance_time(now);
         self.cx.begin_turn();
@@ -104,7 +104,7 @@ impl Gateway {
     pub fn set_loading(&mut self, loading: Option<Loading>, now: Time) {
         self.cx.advance_time(now);
         self.cx.health.loading = loading;
-        self.cx.update_availability(self.access.users_freshness());
+        self.cx.update_availability(self.acl.users_freshness());
     }
 
     /// Returns the current view of the cluster.
@@ -112,13 +112,13 @@ impl Gateway {
         &self.cx.view
     }
 
-    /// Presents the cluster as a standalone Redis on `address`, regardless of [`Settings::forward`](crate::Settings).
+    /// Presents the cluster as a standalone Redis on `address`, regardless of [`Settings::proxies`](crate::Settings).
     pub fn add_plain_listener(&mut self, address: SocketAddr) {
         self.cx.listeners.add_plain(address);
     }
 
     /// Accepts a new client connection. `elsewhere` is the number of clients on the node's other cores.
-    pub fn connected(
+    pub fn on_connect(
         &mut self,
         connection: ConnectionId,
         (from, to): (SocketAddr, SocketAddr),
@@ -128,27 +128,27 @@ impl Gateway {
         self.cx.advance_time(now);
         let listener = self.cx.listeners.find_by_address(to);
         if !self.cx.can_accept_client(elsewhere) {
-            let also = if listener.mode.forwards() { "" } else { " + cluster connections" };
+            let also = if listener.redis_mode.proxies() { "" } else { " + cluster connections" };
             return self.cx.reject_connection(
                 connection,
                 &format!("ERR max number of clients{also} reached"),
             );
         }
-        if self.access.guard().blocks_ip(from.ip()) {
-            return self.cx.reject_connection(connection, &LoginError::Protected.to_string());
+        if self.acl.acl().blocks_ip(from.ip()) {
+            return self.cx.reject_connection(connection, &LoginError::ProtectedMode.to_string());
         }
         self.cx.stats.statistics.accepted_connections += 1;
         let client = Client::new(self.cx.next_client_id(), from, to, listener, self.cx.now);
-        let login = self.access.guard().anonymous();
+        let login = self.acl.acl().anonymous_login();
         self.cx.connections.insert(Connection::new(connection, client, login));
     }
 
     /// Handles bytes received from a client.
-    pub fn received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
+    pub fn on_input(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
         self.cx.advance_time(now);
         self.cx.stats.statistics.bytes_in += bytes.len() as u64;
         self.cx.stats.statistics.socket_reads += 1;
-        self.serve(connection, bytes);
+        self.serve_client(connection, bytes);
     }
 
     /// Handles a client's half-close. The commands received so far are executed and answered, unless they would block,
@@ -161,14 +161,14 @@ impl Gateway {
             let reason = DropReason::Other("it has left");
             return self.cx.outbox.emit(Output::Disconnect { connection, reason });
         }
-        self.blocking.end_wait(&mut self.cx, connection);
-        self.cx.outbox.ready.push_back(connection);
+        self.pops.end_wait(&mut self.cx, connection);
+        self.cx.outbox.runnable.push_back(connection);
     }
 
     /// Handles a closed client connection. Its commands in flight continue.
-    pub fn closed(&mut self, connection: ConnectionId) {
-        self.blocking.abandon_wait(&mut self.cx, connection);
-        self.blocking.restore_unwritten(&mut self.cx, connection);
+    pub fn on_close(&mut self, connection: ConnectionId) {
+        self.pops.abandon_wait(&mut self.cx, connection);
+        self.pops.restore_unwritten(&mut self.cx, connection);
         self.monitors.end_monitor(&mut self.cx, connection);
         self.tracker.end_tracking(&mut self.cx, connection);
         if let Some(state) = self.cx.connections.get_mut(connection) {
@@ -178,9 +178,9 @@ impl Gateway {
             end_cross_group_wait(&mut self.cx, wait);
         }
         match self.cx.connections.get_mut(connection) {
-            Some(state) if state.burst.in_flight > 0 => {
+            Some(state) if state.batch.in_flight > 0 => {
                 state.mark_disconnected();
-                self.cx.connections.disconnected += 1;
+                self.cx.connections.disconnected_count += 1;
             }
             _ => self.cx.remove_connection(connection),
         }
@@ -189,30 +189,30 @@ impl Gateway {
     /// Advances the gateway's time, and handles the timeouts that are due.
     pub fn tick(&mut self, now: Time) {
         self.cx.advance_time(now);
-        self.cx.update_availability(self.access.users_freshness());
+        self.cx.update_availability(self.acl.users_freshness());
         for connection in self.cx.take_outage_closes() {
             self.input_ended(connection, now);
         }
         self.cx.stats.statistics.tick(self.cx.now);
         self.cx.update_fetch_budget();
-        self.cx.calls.core.handle_timeout(self.cx.now);
+        self.cx.calls.client.handle_timeout(self.cx.now);
         self.router.send_delayed(&mut self.cx);
         self.router.sequencer.tick(self.cx.now);
-        if self.router.merger.mark_late(self.cx.now) {
-            self.router.review_outages(&mut self.cx);
+        if self.router.merger.mark_overdue_batches(self.cx.now) {
+            self.router.handle_outages(&mut self.cx);
         }
-        self.barriers.tick(self.cx.now);
+        self.tracking_barriers.tick(self.cx.now);
         announce_changes(self);
         self.cx.maybe_resume();
         self.cx.begin_turn();
         self.cx.check_paused_clients();
-        self.blocking.finish_probed_replies(&mut self.cx);
-        self.blocking.retry_push_backs(&mut self.cx);
+        self.pops.finish_probed_replies(&mut self.cx);
+        self.pops.retry_push_backs(&mut self.cx);
         if self.scripts.loader.resume() {
             self.cx.release_postponed();
         }
         if self.cx.check_clients() {
-            self.blocking.abandon_overdue_waits(&mut self.cx);
+            self.pops.abandon_overdue_waits(&mut self.cx);
             self.pubsub.expire_partial_messages(&mut self.cx);
         }
     }
@@ -223,16 +223,16 @@ impl Gateway {
     pub fn deadline(&self) -> Option<Time> {
         let pause = self.cx.postponed.pause.map(|pause| pause.until);
         [
-            self.cx.calls.core.deadline(),
+            self.cx.calls.client.deadline(),
             pause,
             self.cx.postponed.retry_at,
-            self.cx.next_check(),
+            self.cx.next_client_check(),
             self.cx.disconnect_deadline(),
-            self.cx.flow.check_at,
+            self.cx.flow_control.check_at,
             self.cx.has_pending_copies().then_some(self.cx.now),
-            self.blocking.deadline(),
+            self.pops.deadline(),
             self.router.deadline(),
-            self.barriers.deadline(),
+            self.tracking_barriers.deadline(),
             self.sentinel.deadline(),
             self.scripts.loader.is_busy().then_some(self.cx.now),
             self.cx.stats.statistics.next_sample(),
@@ -248,8 +248,8 @@ impl Gateway {
     }
 
     /// How many clients this core has.
-    pub fn clients(&self) -> usize {
-        self.cx.connections.clients()
+    pub fn client_count(&self) -> usize {
+        self.cx.connections.client_count()
     }
 
     /// Whether commands are in flight, or held back.
@@ -261,9 +261,9 @@ impl Gateway {
     fn has_work(&self) -> bool {
         self.cx.calls.is_busy()
             || self.broadcasts.is_busy()
-            || self.barriers.is_busy()
+            || self.tracking_barriers.is_busy()
             || self.pubsub.is_busy()
-            || self.blocking.deadline().is_some()
+            || self.pops.deadline().is_some()
             || self.router.deadline().is_some()
             || self.cx.has_pending_copies()
     }
@@ -272,41 +272,41 @@ impl Gateway {
     /// others get `LOADING`, which makes them retry, on another node if they can.
     pub fn begin_shutdown(&mut self) {
         self.cx.is_stopping = true;
-        self.cx.calls.core.linger_for(Micros(0));
+        self.cx.calls.client.linger_for(Micros(0));
         unblock_clients(&mut self.cx, None, Cancel::Stopping);
     }
 
     /// Whether every started command has its reply, and none is ready to run. Paused commands have not started.
     pub fn is_drained(&self) -> bool {
-        !self.has_work() && self.cx.outbox.ready.is_empty() && self.cx.outbox.outputs.is_empty()
+        !self.has_work() && self.cx.outbox.runnable.is_empty() && self.cx.outbox.outputs.is_empty()
     }
 
     /// Reports that a connection of the client core is established.
-    pub fn core_connected(&mut self, connection: ConnectionId, now: Time) {
+    pub fn on_native_connect(&mut self, connection: ConnectionId, now: Time) {
         self.cx.advance_time(now);
-        self.cx.calls.core.handle_connected(connection, self.cx.now);
+        self.cx.calls.client.handle_connected(connection, self.cx.now);
     }
 
     /// Passes received frames to the client core.
-    pub fn core_received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
+    pub fn on_native_input(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
         self.cx.advance_time(now);
-        self.cx.calls.core.handle_bytes(connection, bytes, self.cx.now);
+        self.cx.calls.client.handle_bytes(connection, bytes, self.cx.now);
     }
 
     /// Reports that a connection of the client core is closed, or could not be made.
-    pub fn core_closed(&mut self, connection: ConnectionId, now: Time) {
+    pub fn on_native_close(&mut self, connection: ConnectionId, now: Time) {
         self.cx.advance_time(now);
-        self.cx.calls.core.handle_closed(connection, self.cx.now);
+        self.cx.calls.client.handle_closed(connection, self.cx.now);
     }
 
     /// Returns the bytes that the client core has to send on a connection.
-    pub fn core_unsent_bytes(&self, connection: ConnectionId) -> &[u8] {
-        self.cx.calls.core.unsent(connection)
+    pub fn native_unsent_bytes(&self, connection: ConnectionId) -> &[u8] {
+        self.cx.calls.client.unsent(connection)
     }
 
-    /// Reports that the first `count` bytes of [`core_unsent_bytes`](Self::core_unsent_bytes) were sent.
-    pub fn core_sent(&mut self, connection: ConnectionId, count: usize) {
-        self.cx.calls.core.handle_sent(connection, count);
+    /// Reports that the first `count` bytes of [`native_unsent_bytes`](Self::native_unsent_bytes) were sent.
+    pub fn on_native_sent(&mut self, connection: ConnectionId, count: usize) {
+        self.cx.calls.client.handle_sent(connection, count);
     }
 
     /// Returns the driver's next action, if any. `INFO` gets the node's statistics from the last view.
@@ -325,24 +325,25 @@ impl Gateway {
     pub fn poll_with_stats(&mut self, figures: &dyn Fn() -> NodeStats) -> Option<Output> {
         // Most polls find nothing, so each step begins with an inlined test for an empty queue.
         loop {
-            if self.cx.calls.chunked.has_new() {
-                self.cx.calls.chunked.submit_new(
-                    &mut self.cx.calls.core,
+            if self.cx.calls.long_calls.has_new() {
+                self.cx.calls.long_calls.submit_new(
+                    &mut self.cx.calls.client,
                     &self.cx.budget,
                     self.cx.now,
                 );
             }
-            if let Some(action) = self.cx.calls.core.poll_action() {
-                return Some(Output::Native(action));
+            if let Some(action) = self.cx.calls.client.poll_action() {
+                return Some(Output::ClientIo(action));
             }
-            if let Some(command) = self.cx.calls.core.take_parked() {
-                self.cx.park(command);
+            if let Some(command) = self.cx.calls.client.take_parked() {
+                self.cx.requeue_parked(command);
                 continue;
             }
-            if !self.cx.calls.core.script_notes().is_empty() || !self.cx.script_events.is_empty() {
+            if !self.cx.calls.client.script_notes().is_empty() || !self.cx.script_events.is_empty()
+            {
                 self.process_script_events();
             }
-            if self.cx.calls.core.has_completions() {
+            if self.cx.calls.client.has_completions() {
                 self.process_completions();
                 continue;
             }
@@ -350,7 +351,7 @@ impl Gateway {
                 self.pubsub.publish_held(&mut self.cx, message);
             }
             if let Some((popped, pending)) = self.router.popped_replies.pop() {
-                self.blocking.handle_popped(&mut self.cx, &mut self.tracker, popped, pending);
+                self.pops.handle_popped(&mut self.cx, &mut self.tracker, popped, pending);
                 continue;
             }
             if self.broadcasts.is_due() {
@@ -358,7 +359,7 @@ impl Gateway {
                 continue;
             }
             if self.tracker.send_due(&mut self.cx)
-                || self.barriers.maybe_advance(&mut self.cx, &self.tracker)
+                || self.tracking_barriers.maybe_advance(&mut self.cx, &self.tracker)
             {
                 continue;
             }
@@ -366,8 +367,8 @@ impl Gateway {
             if let Some(output) = self.cx.outbox.outputs.pop_front() {
                 return Some(output);
             }
-            if let Some(connection) = self.cx.outbox.ready.pop_front() {
-                self.serve(connection, &[]);
+            if let Some(connection) = self.cx.outbox.runnable.pop_front() {
+                self.serve_client(connection, &[]);
                 continue;
             }
             if self.router.sequencer.is_due() {
@@ -375,7 +376,7 @@ impl Gateway {
                 continue;
             }
             if self.cx.outages.take_new_outage() {
-                self.router.review_outages(&mut self.cx);
+                self.router.handle_outages(&mut self.cx);
                 continue;
             }
             if self.router.merger.is_due() {
@@ -387,11 +388,11 @@ impl Gateway {
             }
             let Some(connection) = self.cx.outbox.to_flush.pop() else {
                 // The output that was just sent may have freed memory for the client core to fetch long replies.
-                if !self.cx.calls.core.lacks_room() {
+                if !self.cx.calls.client.lacks_room() {
                     return None;
                 }
                 self.cx.update_fetch_budget();
-                if self.cx.calls.core.lacks_room() && !self.cx.calls.core.has_completions() {
+                if self.cx.calls.client.lacks_room() && !self.cx.calls.client.has_completions() {
                     return None;
                 }
                 continue;
@@ -408,14 +409,14 @@ impl Gateway {
     }
 
     /// This core's counters.
-    pub fn totals(&self) -> Totals {
+    pub fn totals(&self) -> GatewayTotals {
         self.cx.stats.statistics.totals()
     }
 
     /// Reports that the last byte of a client's oldest [`Output::SendAndConfirm`] was, or may have been, written to its socket.
     pub fn on_reply_written(&mut self, connection: ConnectionId) {
         let state = self.cx.connections.get_mut(connection);
-        if let Some((popped, _)) = state.and_then(|it| it.blocking.undelivered.pop_front()) {
+        if let Some((popped, _)) = state.and_then(|it| it.blocking.undelivered_pops.pop_front()) {
             release_wait_record(&mut self.cx, &popped);
         }
     }
@@ -439,7 +440,7 @@ impl Gateway {
     pub fn resolve_abandoned(&mut self, unfinished: &[(Unfinished, bool)], now: Time) {
         self.cx.advance_time(now);
         self.router.resolve_abandoned(&mut self.cx, unfinished);
-        self.router.coordination.cache.expire(now);
+        self.router.coordination.key_copy_cache.expire(now);
         self.router.coordination.charge_cache();
     }
 
@@ -449,13 +450,16 @@ impl Gateway {
     /// If one of them breaks an invariant.
     #[doc(hidden)]
     pub fn check_invariants(&self) {
-        self.cx.connections.iter().for_each(|state| state.burst.check_invariants());
+        self.cx.connections.iter().for_each(|state| state.batch.check_invariants());
         self.router.check_invariants(&self.cx);
     }
 
     /// The counters of this gateway's work across groups.
     pub fn cross_group_totals(&self) -> CrossGroupTotals {
-        CrossGroupTotals { pipelined: self.cx.stats.pipelined, ..self.router.coordination.totals() }
+        CrossGroupTotals {
+            pipelined: self.cx.stats.ordered_commands,
+            ..self.router.coordination.totals()
+        }
     }
 
     /// Makes the gateway reject commands that cannot be atomic because their keys are in several groups.
@@ -465,7 +469,8 @@ impl Gateway {
 
     /// Whether the pipelined commands of plain clients keep their order between slots.
     pub fn orders_pipelines(&self) -> bool {
-        self.cx.listeners.has_plain() && self.router.order(&self.cx, Mode::Plain) != Order::None
+        self.cx.listeners.has_plain()
+            && self.router.pipeline_order(&self.cx, RedisMode::Plain) != Order::None
     }
 
     /// Makes pipelined commands keep their order only within a slot, even if cross-group commands are atomic.
@@ -474,32 +479,32 @@ impl Gateway {
     }
 
     /// Handles the key changes that this core's reactor reports. Call it after passing on that turn's replies.
-    pub fn keys_changed(&mut self, changes: Vec<Change>) {
+    pub fn on_keys_changed(&mut self, changes: Vec<Change>) {
         self.tracker.publish_changes(&mut self.cx, changes);
     }
 
     /// Reports that all replies of this turn were passed on, so that the invalidations can follow them.
     pub fn end_turn(&mut self) {
         self.tracker.end_turn();
-        self.barriers.end_turn();
+        self.tracking_barriers.end_turn();
     }
 
     /// Enables read-your-writes for caching clients. The driver must then call `take_barrier_read` after polling.
     #[doc(hidden)]
     pub const fn enable_barriers(&mut self) {
-        self.barriers.is_enabled = true;
+        self.tracking_barriers.is_enabled = true;
     }
 
     /// The next read of a tracking barrier, as a frame for this core's reactor, whichever node leads its group.
     #[doc(hidden)]
     pub fn take_barrier_read(&mut self) -> Option<AlignedBuf> {
-        self.barriers.take_read()
+        self.tracking_barriers.take_read()
     }
 
     /// Handles the reactor's response to a frame from `take_barrier_read`.
     #[doc(hidden)]
     pub fn barrier_answered(&mut self, head: &ReplyHead) {
-        self.barriers.handle_reply(&mut self.cx, head);
+        self.tracking_barriers.handle_reply(&mut self.cx, head);
     }
 
     /// Reports how many bytes of a client's output the socket has not accepted yet. Call it whenever that changes.
@@ -509,7 +514,7 @@ impl Gateway {
     }
 
     /// Handles a message from this core's Pub/Sub broker. `INFO` gets the node's statistics from the last view.
-    pub fn on_broker(&mut self, message: ToGateway, now: Time) {
+    pub fn on_broker_message(&mut self, message: ToGateway, now: Time) {
         let figures = self.view_stats();
         self.on_broker_message_with(message, now, &|| figures);
     }
@@ -523,11 +528,11 @@ impl Gateway {
     ) {
         self.cx.advance_time(now);
         match message {
-            ToGateway::Serve(id, batch) => {
+            ToGateway::ServeBatch(id, batch) => {
                 let answers = serve_broker_batch(self, &batch, figures);
-                self.cx.outbox.emit(Output::PubSub(ToBroker::Served(id, answers)));
+                self.cx.outbox.emit(Output::PubSub(ToBroker::BatchServed(id, answers)));
             }
-            ToGateway::Done(ticket, answers) => {
+            ToGateway::BatchDone(ticket, answers) => {
                 self.pubsub.complete(&mut self.cx, &mut self.broadcasts, ticket, Some(&answers));
             }
             ToGateway::Refused(ticket) => {

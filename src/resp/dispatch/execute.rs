@@ -3,15 +3,15 @@
 use sunstar_commands::{Command, Flags, Id};
 
 use super::sizes::check_sizes;
-use crate::access::audit;
+use crate::access::audit_command;
 use crate::commands::{ExecutionMode, Handler, execution_of};
 use crate::connection::{Connection, IN_FLIGHT_COMMANDS_MAX, ReplyMode};
 use crate::context::Pause;
 use crate::gateway::Gateway;
 use crate::plan::{Traits, Watchlist};
 use crate::protocol::{
-    Args, ECHOED_BYTES_MAX, STOPPING, Verdict, arity_text, keys, printable_prefix, unknown,
-    wrong_arity,
+    Args, ECHOED_BYTES_MAX, SHUTDOWN_ERROR, Verdict, arity_text, keys, printable_prefix,
+    unknown_command, wrong_arity,
 };
 use crate::routing::end_cross_group_wait;
 
@@ -38,7 +38,7 @@ impl Gateway {
                 return Verdict::Rejected;
             }
             state.abort_multi();
-            state.replies.error(&unknown(args));
+            state.replies.error(&unknown_command(args));
             return self.after_command(state, None, args, Verdict::Rejected);
         };
         if !command.arity_ok(args.len()) {
@@ -55,7 +55,7 @@ impl Gateway {
         if self.cx.is_draining(state.mode())
             && (command.id == Id::EXEC || !command.has(Flags::LOADING))
         {
-            let verdict = self.cx.reject_or_abort(state, command, STOPPING);
+            let verdict = self.cx.reject_or_abort(state, command, SHUTDOWN_ERROR);
             return self.after_command(state, Some(command), args, verdict);
         }
         let found = if command.is_container() { subcommand_of(command, args) } else { Ok(command) };
@@ -67,16 +67,16 @@ impl Gateway {
             return self.after_command(state, Some(called), args, verdict);
         }
         // Pub/Sub is always checked: a user with all commands and keys may still lack channels.
-        if (!self.access.needs_no_check(state) || matches!(command.id, Id::PubSub(_)))
+        if (!self.acl.needs_no_check(state) || matches!(command.id, Id::PubSub(_)))
             && found.is_ok()
-            && let Err(verdict) = self.access.authorize(&mut self.cx, state, called, args)
+            && let Err(verdict) = self.acl.authorize(&mut self.cx, state, called, args)
         {
             return self.after_command(state, Some(called), args, verdict);
         }
         if matches!(called.id, Id::PING | Id::ROLE | Id::INFO)
             || self.cx.health.needs_command_check()
         {
-            self.cx.update_availability(self.access.users_freshness());
+            self.cx.update_availability(self.acl.users_freshness());
             if let Err(verdict) = self.cx.check_availability(state, called) {
                 return self.after_command(state, Some(called), args, verdict);
             }
@@ -91,7 +91,7 @@ impl Gateway {
         let run = execution_of(called.id);
         if matches!(run, ExecutionMode::Exclusive(_)) && !state.all_answered()
             || would_delay_invalidation(state, called, args)
-            || !state.burst.held_publishes.is_empty() && may_run_script(state, called)
+            || !state.batch.held_publishes.is_empty() && may_run_script(state, called)
         {
             return Verdict::Wait;
         }
@@ -126,7 +126,7 @@ impl Gateway {
     ) -> Verdict {
         let verdict = handler.run(self, state, args);
         if verdict != Verdict::Wait {
-            audit(state, called, args);
+            audit_command(state, called, args);
         }
         verdict
     }
@@ -142,7 +142,7 @@ impl Gateway {
     ) -> Verdict {
         match (verdict, called) {
             (Verdict::Wait, Some(called)) if state.tracking.is_some() => {
-                self.tracker.track_try(state, called, args);
+                self.tracker.track_attempt(state, called, args);
                 return verdict;
             }
             (Verdict::Wait, _) => return verdict,
@@ -192,7 +192,9 @@ fn may_write(state: &Connection, called: &'static Command) -> bool {
 /// Whether the command may run a script. It must then wait for deferred `PUBLISH` messages, which its own could overtake.
 fn may_run_script(state: &Connection, called: &'static Command) -> bool {
     match &state.multi.queued {
-        Some(transaction) => called.id == Id::EXEC && transaction.work.has(Traits::ANY_KEYS),
+        Some(transaction) => {
+            called.id == Id::EXEC && transaction.keyed_work.has_trait(Traits::ANY_KEYS)
+        }
         None => called.runs_script() || called.id == Id::ONCE,
     }
 }
@@ -201,17 +203,17 @@ fn may_run_script(state: &Connection, called: &'static Command) -> bool {
 /// being read, and all keys during an incrementally answered `EXEC`, are invalidated only after all replies.
 #[inline]
 fn would_delay_invalidation(state: &Connection, called: &'static Command, args: Args<'_>) -> bool {
-    let Some(tracking) = state.tracking.as_ref().filter(|_| state.burst.in_flight > 0) else {
+    let Some(tracking) = state.tracking.as_ref().filter(|_| state.batch.in_flight > 0) else {
         return false;
     };
-    if !tracking.reads.is_empty() {
+    if !tracking.in_flight_read_keys.is_empty() {
         return state.is_writing() || may_write(state, called);
     }
     let reads = called.has(Flags::READONLY) || called.runs_script();
     let is_in_pieces = called.id == Id::EXEC
         && state.multi.queued.as_ref().is_some_and(|it| !it.keyless.is_empty());
     state.is_writing()
-        && (is_in_pieces || reads && keys::of(called, args).any(|key| tracking.would_track(key)))
+        && (is_in_pieces || reads && keys::find(called, args).any(|key| tracking.would_track(key)))
 }
 
 /// Whether a command is executed at once, not queued, after `MULTI`.
@@ -236,7 +238,7 @@ fn subcommand_of(container: &'static Command, args: Args<'_>) -> Result<&'static
 impl Connection {
     /// Whether the command continues a run of `PUBLISH` commands. It need not wait, because the broker keeps their order.
     fn continues_publishing(&self, args: Args<'_>) -> bool {
-        self.burst.in_flight < IN_FLIGHT_COMMANDS_MAX
+        self.batch.in_flight < IN_FLIGHT_COMMANDS_MAX
             && self.last_command.is_some_and(|last| last.publishes() && last.is_named(args.at(0)))
     }
 }

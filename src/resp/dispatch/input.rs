@@ -2,18 +2,17 @@
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_wire::resp::{Limits, ProtocolError, RequestParser, Step};
+use sunstar_wire::resp::{Limits, ParseStep, ProtocolError, RequestParser};
 
 use crate::connection::{
-    COMMAND_TOO_LARGE, Connection, LongCommand, READ_AHEAD_MAX, SHORT_MAX, SizeLimits,
+    COMMAND_TOO_LARGE, Connection, LongCommand, READ_AHEAD_MAX, SHORT_COMMAND_MAX, SizeLimits,
 };
 use crate::context::{FlowControl, Output};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::Routing;
-use crate::protocol::{Args, LIMITS, Verdict};
+use crate::protocol::{Args, IN_PLACE_LIMITS, Verdict};
 
-/// The limits on a command's arguments before the client has logged in.
 const NO_LOGIN_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
 
 impl Gateway {
@@ -23,7 +22,7 @@ impl Gateway {
         let bytes = if state.input.has_ended { &[] } else { bytes };
         if !bytes.is_empty() {
             state.client.last_active = self.cx.now;
-            if state.burst.pacing.record_input(self.cx.now) {
+            if state.batch.pacing.record_input(self.cx.now) {
                 self.router.sequencer.on_client_input(state.id);
             }
             if let Some(libraries) = &mut state.libraries {
@@ -42,10 +41,10 @@ impl Gateway {
             state.input.clear();
         } else if state.input.backlog() == 0 {
             // An idle connection holds no buffer.
-            (state.input.query, state.input.start) = (Vec::new(), 0);
+            (state.input.buffer, state.input.offset) = (Vec::new(), 0);
             if state.input.long_command.is_none() {
-                state.input.redirects.clear();
-                state.burst.logged_reads.end_pipeline();
+                state.input.moved_errors.clear();
+                state.batch.logged_reads.end_pipeline();
             }
         }
     }
@@ -53,19 +52,19 @@ impl Gateway {
     /// Executes the connection's buffered input, and as much of its backlog as fits in one event-loop turn.
     fn execute_buffered(&mut self, state: &mut Connection) {
         let mut is_dry = false;
-        while state.burst.in_flight == 0 && !state.is_closing {
-            let is_low = is_dry || state.input.query.len() - state.input.start < READ_AHEAD_MAX;
-            if is_low && !state.input.backlog.is_empty() && FlowControl::may_copy(state) {
+        while state.batch.in_flight == 0 && !state.is_closing {
+            let is_low = is_dry || state.input.buffer.len() - state.input.offset < READ_AHEAD_MAX;
+            if is_low && !state.input.backlog.is_empty() && FlowControl::has_copy_budget(state) {
                 let bytes = state.input.refill(&self.cx.budget);
-                self.cx.flow.record_copied(state, bytes);
+                self.cx.flow_control.record_copied(state, bytes);
             } else if is_dry {
                 return;
             }
             let input = &mut state.input;
             let (query, start) =
-                (std::mem::take(&mut input.query), std::mem::take(&mut input.start));
+                (std::mem::take(&mut input.buffer), std::mem::take(&mut input.offset));
             let taken = self.execute_batch(state, &query[start..]);
-            (state.input.query, state.input.start) = (query, start + taken);
+            (state.input.buffer, state.input.offset) = (query, start + taken);
             if state.is_waiting() {
                 return;
             }
@@ -73,7 +72,7 @@ impl Gateway {
         }
     }
 
-    fn limits(&self) -> SizeLimits<'_> {
+    fn size_limits(&self) -> SizeLimits<'_> {
         let parameters = &self.cx.stats.parameters;
         let has_long_values = self.cx.rules.has_long_values();
         SizeLimits {
@@ -82,7 +81,7 @@ impl Gateway {
             } else {
                 VALUE_MAX
             },
-            command_max: parameters.get_usize(Parameter::QueryMax),
+            command_max: parameters.get_usize(Parameter::QueryBufferMax),
             budget: &self.cx.budget,
         }
     }
@@ -96,7 +95,8 @@ impl Gateway {
         bytes: &[u8],
     ) -> usize {
         let (taken, passing) = parser.stream_rest().expect("the caller has looked");
-        let (long, refusal) = LongCommand::begin(Args::new(parser, bytes), passing, self.limits());
+        let (long, refusal) =
+            LongCommand::begin(Args::new(parser, bytes), passing, self.size_limits());
         state.input.long_command = Some(Box::new(long));
         if let Some(refusal) = refusal {
             self.reject_oversized(state, refusal);
@@ -109,7 +109,7 @@ impl Gateway {
     fn feed_long_command(&mut self, state: &mut Connection, bytes: &[u8]) -> (usize, bool) {
         let mut rest = bytes;
         while let Some(long) = &mut state.input.long_command {
-            match long.consume(&mut rest, self.limits()) {
+            match long.consume(&mut rest, self.size_limits()) {
                 Ok(Some(refusal)) => self.reject_oversized(state, refusal),
                 Ok(None) => break,
                 Err(error) => {
@@ -137,7 +137,7 @@ impl Gateway {
         if self.execute(state, Args::from_long_command(places, buffer)) == Verdict::Wait {
             state.input.long_command = Some(long);
         }
-        state.input.long_command.is_none() && state.burst.in_flight == 0
+        state.input.long_command.is_none() && state.batch.in_flight == 0
     }
 
     /// Rejects a command that is too large to be buffered.
@@ -166,16 +166,16 @@ impl Gateway {
     /// Executes the commands in `bytes` until one has to wait. Returns how many bytes were consumed.
     fn execute_batch(&mut self, state: &mut Connection, bytes: &[u8]) -> usize {
         let mut taken = 0;
-        if state.burst.in_flight > 0 || state.is_at_barrier() {
+        if state.batch.in_flight > 0 || state.is_at_barrier() {
             return taken;
         }
         let mut parser = std::mem::take(&mut state.input.parser);
         state.replies.is_full = false;
         let map = (!self.cx.is_single_group).then_some(&self.cx.view.map);
-        state.burst.open(self.router.order(&self.cx, state.mode()), map);
-        self.cx.calls.core.share_stream(true);
+        state.batch.open(self.router.pipeline_order(&self.cx, state.mode()), map);
+        self.cx.calls.client.share_stream(true);
         while !state.is_closing {
-            self.cx.calls.core.chain(state.burst.is_chained());
+            self.cx.calls.client.chain(state.batch.chains_next_command());
             if state.input.long_command.is_some() {
                 let (count, is_over) = self.feed_long_command(state, &bytes[taken..]);
                 taken += count;
@@ -205,29 +205,30 @@ impl Gateway {
                 }
             }
             let (rest, is_known) = (&bytes[taken..], state.auth.login.is_some());
-            let step = parser.step(rest, if is_known { &LIMITS } else { &NO_LOGIN_LIMITS });
+            let step =
+                parser.step(rest, if is_known { &IN_PLACE_LIMITS } else { &NO_LOGIN_LIMITS });
             let is_long = match step {
-                Ok(Step::Command(_)) => false,
-                Ok(Step::Incomplete) => rest.len() > SHORT_MAX,
+                Ok(ParseStep::Command(_)) => false,
+                Ok(ParseStep::Incomplete) => rest.len() > SHORT_COMMAND_MAX,
                 Err(error) => error == ProtocolError::InvalidLength,
             };
             match step {
                 _ if is_long && is_known && parser.stream_rest().is_some() => {
                     let begun = std::mem::take(&mut parser);
                     // A long command runs alone, so it waits for the commands in flight.
-                    if state.burst.in_flight > 0 {
+                    if state.batch.in_flight > 0 {
                         break;
                     }
                     taken += self.begin_long_command(state, &begun, rest);
                 }
-                Ok(Step::Incomplete) => {
+                Ok(ParseStep::Incomplete) => {
                     state.close_if_drained();
                     break;
                 }
-                Ok(Step::Command(length)) => {
+                Ok(ParseStep::Command(length)) => {
                     state.input.command_offset = taken;
                     let args = Args::new(&parser, rest);
-                    if length > SHORT_MAX && args.size() > self.limits().command_max {
+                    if length > SHORT_COMMAND_MAX && args.size() > self.size_limits().command_max {
                         self.reject_oversized(state, COMMAND_TOO_LARGE);
                     } else if !parser.is_empty() && self.execute(state, args) == Verdict::Wait {
                         // The command will be parsed again from its beginning.
@@ -239,29 +240,29 @@ impl Gateway {
                 Err(error) => self.fail_protocol(state, error),
             }
         }
-        self.cx.calls.core.chain(false);
-        self.cx.calls.core.share_stream(false);
+        self.cx.calls.client.chain(false);
+        self.cx.calls.client.share_stream(false);
         state.input.executed_bytes += taken;
-        self.cx.stats.pipelined += state.burst.ordered_across_slots() as u64;
+        self.cx.stats.ordered_commands += state.batch.cross_slot_ordered_count() as u64;
         if taken == bytes.len() {
             parser.shrink();
         }
         state.input.parser = parser;
         state.save_batch_for_retry(&bytes[..taken]);
-        state.burst.close();
-        if state.burst.routing() == Routing::Locked {
-            self.router.sequencer.add(state.id);
+        state.batch.close();
+        if state.batch.routing() == Routing::Locked {
+            self.router.sequencer.add_pipeline(state.id);
         }
         taken
     }
 
     /// Executes a client's buffered input and then `bytes`, as far as is possible now.
-    pub(super) fn serve(&mut self, connection: ConnectionId, bytes: &[u8]) {
+    pub(super) fn serve_client(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let Some(mut state) = self.cx.connections.take_out(connection) else { return };
         self.execute_input(&mut state, bytes);
         self.cx.regulate_input(&mut state);
         if let Some(bytes) = state.take_memory_report() {
-            self.cx.outbox.emit(Output::Memory { connection, bytes });
+            self.cx.outbox.emit(Output::ClientMemory { connection, bytes });
         }
         if state.replies.has_output() || state.is_closing {
             self.cx.outbox.to_flush.push(connection);

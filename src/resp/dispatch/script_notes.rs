@@ -1,6 +1,6 @@
 //! Forwards the events that groups report about this core's scripts to the statistics, `MONITOR` and `ACL LOG`.
 
-use sunstar_acl::{Event, Reason};
+use sunstar_acl::{DenialReason, Event};
 use sunstar_base::decimal::read as integer;
 use sunstar_commands::Command;
 use sunstar_commands::script_notes::ScriptNote;
@@ -14,7 +14,7 @@ impl Gateway {
     /// Forwards the pending script events. It runs before the scripts are answered, so that later commands see the effect.
     pub(super) fn process_script_events(&mut self) {
         let mut notes = std::mem::take(&mut self.cx.script_events);
-        notes.append(self.cx.calls.core.script_notes());
+        notes.append(self.cx.calls.client.script_notes());
         for note in ScriptNote::read_all(&notes) {
             match note {
                 ScriptNote::CommandStats { name, calls, failed_calls } => {
@@ -23,15 +23,15 @@ impl Gateway {
                     }
                 }
                 ScriptNote::Denied { client, user, reason, object } => {
-                    let mut reasons = [Reason::Key, Reason::Channel].into_iter();
+                    let mut reasons = [DenialReason::Key, DenialReason::Channel].into_iter();
                     let reason = reasons.find(|it| it.name().as_bytes() == reason);
-                    let (reason, context) = (reason.unwrap_or(Reason::Command), "lua");
+                    let (reason, context) = (reason.unwrap_or(DenialReason::Command), "lua");
                     let event = Event { reason, context, object: object.into(), user: user.into() };
                     let id = integer(client).unwrap_or(0).cast_unsigned();
                     let state = self.cx.connections.iter().find(|state| state.client.id == id);
-                    let line =
-                        state.map_or_else(|| format!("id={id}"), |it| it.describe(self.cx.now));
-                    self.access.log_refusal(event, &line, self.cx.now);
+                    let line = state
+                        .map_or_else(|| format!("id={id}"), |it| it.client_list_line(self.cx.now));
+                    self.acl.log_refusal(event, &line, self.cx.now);
                 }
                 ScriptNote::MonitoredCommand { database, call } => {
                     self.monitors.show_scripted(&self.cx, database, call);

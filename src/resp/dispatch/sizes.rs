@@ -8,12 +8,12 @@ use sunstar_commands::{Command, Flags, Id};
 
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::protocol::{Args, INNER_INDEX, KeyError, keys};
+use crate::protocol::{Args, KeyError, ONCE_INNER_INDEX, keys};
 
 /// The size in bytes of the largest command that carries no data. Its handler may copy and keep its arguments.
-const CONTROL_MAX: usize = 8 << 20;
+const CONTROL_COMMAND_MAX: usize = 8 << 20;
 
-const CONTROL_TOO_LARGE: &str =
+const CONTROL_COMMAND_TOO_LARGE: &str =
     "ERR the arguments are too long for this command: 1 MiB each, and 8 MiB together";
 const SCRIPT_TOO_LARGE: &str = "ERR the script is too long: 1 MiB at most";
 const ABOVE_MAXMEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. The command alone is larger than that.";
@@ -45,7 +45,7 @@ fn check_all_sizes(
     // Earlier releases pass an empty key on only within a transaction, and their tools do not expect one.
     let takes_empty =
         cx.rules.has_long_values() || called.runs_script() || state.multi.queued.is_some();
-    for key in keys::of(called, args) {
+    for key in keys::find(called, args) {
         match key.len() {
             0 if !takes_empty => return Err(EMPTY_KEY.into()),
             length if length > LONG_KEY_MAX && args.is_long() => {
@@ -60,19 +60,21 @@ fn check_all_sizes(
         return Err(ABOVE_MAXMEMORY.into());
     }
     let is_short =
-        || args.size() <= CONTROL_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
+        || args.size() <= CONTROL_COMMAND_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
     match called.id {
-        Id::ONCE => match Command::named(args.at(INNER_INDEX))
-            .map(|it| it.resolve_subcommand(args.get(INNER_INDEX + 1)))
+        Id::ONCE => match Command::named(args.at(ONCE_INNER_INDEX))
+            .map(|it| it.resolve_subcommand(args.get(ONCE_INNER_INDEX + 1)))
         {
-            Some(inner) if inner.id != Id::ONCE && inner.arity_ok(args.len() - INNER_INDEX) => {
-                check_all_sizes(cx, state, inner, args.skip(INNER_INDEX))
+            Some(inner)
+                if inner.id != Id::ONCE && inner.arity_ok(args.len() - ONCE_INNER_INDEX) =>
+            {
+                check_all_sizes(cx, state, inner, args.skip(ONCE_INNER_INDEX))
             }
             _ => Ok(()),
         },
         Id::ECHO | Id::PING | Id::WATCH => Ok(()),
         _ if called.runs_script() && args.at(1).len() > VALUE_MAX => Err(SCRIPT_TOO_LARGE.into()),
         id if id.is_keyed() || called.runs_script() || called.publishes() || is_short() => Ok(()),
-        _ => Err(CONTROL_TOO_LARGE.into()),
+        _ => Err(CONTROL_COMMAND_TOO_LARGE.into()),
     }
 }

@@ -6,21 +6,23 @@ use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::{Limits, RequestParser};
 
 use crate::commands::write_queued_script;
-use crate::connection::{Connection, SHORT_MAX, Shape};
+use crate::connection::{Connection, SHORT_COMMAND_MAX, Shape};
 use crate::context::write_call_prefix;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::plan::{AccessMode, Exec, ExecCall};
-use crate::protocol::{Args, Code, Failure, LIMITS, NO_MEMORY, Verdict, declared_keys, keys};
+use crate::plan::{AccessMode, ExecCall, ExecProgress};
+use crate::protocol::{
+    Args, Code, Failure, IN_PLACE_LIMITS, OOM_ERROR, Verdict, declared_keys, keys,
+};
 use crate::routing::keyspace_prefix;
 
-const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
-const TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
+const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
+const TXN_TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
 const NOT_EXECUTED_ERROR: &str = "ERR not executed: the first command of the transaction says why";
 
 /// Whether a command is rejected inside `MULTI`, although Redis may allow it. A non-atomic flush or `ONCE` could not
 /// keep its position in the transaction. The other commands would change the number of replies.
-fn is_forbidden(called: &'static Command, args: Args<'_>) -> bool {
+fn is_forbidden_in_multi(called: &'static Command, args: Args<'_>) -> bool {
     match called.id {
         Id::Transaction(_) => called.id != Id::UNWATCH,
         Id::CLIENT_REPLY => !args.is(2, "on"),
@@ -32,7 +34,6 @@ fn is_forbidden(called: &'static Command, args: Args<'_>) -> bool {
 }
 
 impl Gateway {
-    /// Queues a command for `EXEC`.
     pub(super) fn queue_for_exec(
         &mut self,
         state: &mut Connection,
@@ -49,7 +50,7 @@ impl Gateway {
             else {
                 return Verdict::Wait;
             };
-            (writes, rest) = (script.mode == AccessMode::Write, script_args);
+            (writes, rest) = (script.access_mode == AccessMode::Write, script_args);
             if let Some((transaction, source)) = state.multi.queued.as_mut().zip(script.source) {
                 transaction.add_source(source);
             }
@@ -61,9 +62,11 @@ impl Gateway {
                 let slots = declared_keys(command, args).map(Slot::of_key);
                 transaction.add_call(called, args, head, rest, slots);
             }
-            id if !matches!(id, Id::Transaction(_)) && keys::of(called, args).next().is_some() => {
+            id if !matches!(id, Id::Transaction(_))
+                && keys::find(called, args).next().is_some() =>
+            {
                 write_call_prefix(mode.scope_of(command, transaction.database), command, head);
-                let slots = keys::of(called, args).map(Slot::of_key);
+                let slots = keys::find(called, args).map(Slot::of_key);
                 transaction.add_call(called, args, head, rest, slots);
             }
             _ if called.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
@@ -72,33 +75,35 @@ impl Gateway {
                 if called.is_read() {
                     let request = args.to_request();
                     transaction.keyless_bytes += request.len();
-                    transaction.keyspace_reads.push((transaction.count, request));
+                    transaction.keyspace_reads.push((transaction.command_count, request));
                 }
             }
-            _ if is_forbidden(called, args) => return self.cx.reject(state, command, NOT_ALLOWED),
+            _ if is_forbidden_in_multi(called, args) => {
+                return self.cx.reject(state, command, NOT_ALLOWED_IN_MULTI);
+            }
             id => {
                 if id == Id::SELECT {
                     transaction.database = database_of(args.at(1)).unwrap_or(transaction.database);
                 } else if id == Id::SCRIPT_LOAD {
-                    // Cached now for an `EVALSHA` in the same transaction. `SCRIPT LOAD` itself reports any error.
+                    // Cache the script now, for an `EVALSHA` in this transaction. `SCRIPT LOAD` reports errors later.
                     _ = self.scripts.cache.add(args.at(2));
                 }
                 let request = args.to_request();
                 transaction.keyless_bytes += request.len();
-                transaction.keyless.push_back((transaction.count, request));
+                transaction.keyless.push_back((transaction.command_count, request));
             }
         }
-        transaction.count += 1;
-        transaction.publishes |= called.publishes();
-        transaction.writes |= writes;
-        if transaction.size() > self.cx.stats.parameters.get_usize(Parameter::QueryMax) {
-            return self.cx.reject(state, command, TOO_LARGE);
+        transaction.command_count += 1;
+        transaction.has_publish |= called.publishes();
+        transaction.may_write |= writes;
+        if transaction.size() > self.cx.stats.parameters.get_usize(Parameter::QueryBufferMax) {
+            return self.cx.reject(state, command, TXN_TOO_LARGE);
         }
-        let copied = transaction.size() - transaction.shared_bytes;
-        if copied > SHORT_MAX {
-            transaction.work.charge = self.cx.budget.charge(copied);
-            if !self.cx.budget.admits(1) {
-                return self.cx.reject(state, command, NO_MEMORY);
+        let copied = transaction.size() - transaction.long_command_bytes;
+        if copied > SHORT_COMMAND_MAX {
+            transaction.keyed_work.memory_charge = self.cx.budget.charge(copied);
+            if !self.cx.budget.can_fit(1) {
+                return self.cx.reject(state, command, OOM_ERROR);
             }
         }
         state.reply(|writer| writer.simple("QUEUED"))
@@ -107,58 +112,59 @@ impl Gateway {
     /// Executes or answers the next command of a transaction whose reply is written incrementally.
     pub(super) fn resume_exec(&mut self, state: &mut Connection) -> Verdict {
         let mut exec = state.multi.exec.take().expect("looked at by the caller");
-        if exec.answered == exec.count {
+        if exec.answered_count == exec.command_count {
             return Verdict::Done;
         }
         let verdict = self.exec_next(state, &mut exec);
-        if verdict == Verdict::Wait || exec.answered < exec.count {
+        if verdict == Verdict::Wait || exec.answered_count < exec.command_count {
             state.multi.exec = Some(exec);
         }
         verdict
     }
 
-    fn exec_next(&mut self, state: &mut Connection, exec: &mut Exec) -> Verdict {
+    fn exec_next(&mut self, state: &mut Connection, exec: &mut ExecProgress) -> Verdict {
         if exec.may_abort {
             return Verdict::Wait;
         }
-        if let Some((_, request)) = exec.keyless.pop_front_if(|(place, _)| *place == exec.answered)
+        if let Some((_, request)) =
+            exec.keyless_commands.pop_front_if(|(place, _)| *place == exec.answered_count)
         {
-            let limits = Limits { argument_max: request.len(), ..LIMITS };
+            let limits = Limits { argument_max: request.len(), ..IN_PLACE_LIMITS };
             let mut parser = RequestParser::default();
             parser.step(&request, &limits).expect("of our own making");
             let verdict = self.execute(state, Args::new(&parser, &request));
             if verdict == Verdict::Wait {
-                exec.keyless.push_front((exec.answered, request));
+                exec.keyless_commands.push_front((exec.answered_count, request));
             } else {
-                exec.answered += 1;
+                exec.answered_count += 1;
             }
             return verdict;
         }
-        match &mut exec.calls {
+        match &mut exec.keyed_call {
             ExecCall::InFlight => return Verdict::Wait,
             ExecCall::Failed(failure) => state.replies.error(&failure.to_string()),
             ExecCall::Answered(replies) => {
                 state.reply_resp3(replies.next().unwrap_or_default());
             }
-            ExecCall::Unsent(_, plan, _) if !state.accepts(plan.effective_access()) => {
+            ExecCall::Unsent(_, plan, _) if !state.accepts_access(plan.effective_access()) => {
                 return Verdict::Wait;
             }
             &mut ExecCall::Unsent(command, plan, ref mut work) => {
                 let work = std::mem::take(&mut **work);
-                exec.calls = ExecCall::InFlight;
+                exec.keyed_call = ExecCall::InFlight;
                 let verdict =
                     self.router.begin(&mut self.cx, state, command, Shape::Partial, plan, work);
                 if verdict != Verdict::InFlight {
-                    exec.calls = ExecCall::Failed(Failure::Redis(
+                    exec.keyed_call = ExecCall::Failed(Failure::Redis(
                         Code::Invalid,
                         NOT_EXECUTED_ERROR.to_owned(),
                     ));
-                    exec.answered += 1;
+                    exec.answered_count += 1;
                 }
                 return verdict;
             }
         }
-        exec.answered += 1;
+        exec.answered_count += 1;
         Verdict::Done
     }
 }

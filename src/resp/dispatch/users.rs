@@ -16,12 +16,12 @@ use crate::gateway::Gateway;
 
 impl Gateway {
     /// Checks clients against this ACL state from now on. Call it again whenever that state has changed.
-    pub fn set_guard(&mut self, shared: &Rc<RefCell<Acl>>) {
+    pub fn set_acl(&mut self, shared: &Rc<RefCell<Acl>>) {
         let guard = shared.borrow();
-        self.access.set_guard(shared);
+        self.acl.set_acl(shared);
         apply_settings(self, guard.users().version(), guard.users().settings());
         let (name, key) = guard.node_credentials();
-        self.cx.calls.core.set_credentials(Some(Credentials::new(name, key)));
+        self.cx.calls.client.set_credentials(Some(Credentials::new(name, key)));
         for id in self.cx.connections.iter().map(|state| state.id).collect::<Vec<_>>() {
             let state = self.cx.connections.get_mut(id).expect("listed above");
             state.auth.blocked_since = None;
@@ -35,34 +35,35 @@ impl Gateway {
                 }
                 // A client that has only just connected stays, because it is about to give its password.
                 Some(None) if state.last_command.is_some() => {
-                    self.blocking.close_client(&mut self.cx, id)
+                    self.pops.close_client(&mut self.cx, id)
                 }
                 Some(renewed) => state.auth.login = renewed,
                 None => {
-                    state.auth.login =
-                        guard.anonymous().filter(|_| !guard.blocks_ip(state.client.address.ip()));
+                    state.auth.login = guard
+                        .anonymous_login()
+                        .filter(|_| !guard.blocks_ip(state.client.address.ip()));
                 }
             }
             self.recheck_permissions(id);
         }
         self.cx.release_postponed();
         drop(guard);
-        self.access.limit_acl_log(&self.cx);
+        self.acl.limit_acl_log(&self.cx);
     }
 
     /// Unblocks a client that lost permission for its blocking command, and closes a subscriber that lost a channel.
     fn recheck_permissions(&mut self, id: ConnectionId) {
         let Some(state) = self.cx.connections.get(id) else { return };
         // Wake a cross-group wait, because its permissions are checked each time that it runs.
-        self.cx.outbox.ready.extend(state.blocking.cross_group.is_some().then_some(id));
+        self.cx.outbox.runnable.extend(state.blocking.cross_group.is_some().then_some(id));
         let Some(user) = state.auth.login.as_ref().map(Login::user) else { return };
-        let call = state.blocking.blocked.as_ref().and_then(|it| arguments_of(&it.wait.command));
+        let call = state.blocking.in_group.as_ref().and_then(|it| arguments_of(&it.wait.command));
         let may_listen = state.subscriber.as_ref().is_none_or(|own| own.is_permitted(user));
         if recheck_calls(user, call).is_err() {
-            unblock(&mut self.cx, id, Cancel::Denied);
+            unblock(&mut self.cx, id, Cancel::PermissionDenied);
         }
         if !may_listen {
-            self.blocking.close_client(&mut self.cx, id);
+            self.pops.close_client(&mut self.cx, id);
         }
     }
 }

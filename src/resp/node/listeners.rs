@@ -13,17 +13,17 @@ use super::settings::Settings;
 
 /// Whether a listener presents the node as a standalone Redis or as a member of a Redis Cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(crate) enum RedisMode {
     /// A single Redis: it serves every slot, and any keys can be used together.
     Plain,
     /// A node of Redis Cluster: it serves the slots that it leads, and answers `MOVED` for the others.
     Cluster,
 }
 
-impl Mode {
+impl RedisMode {
     /// Whether the listener executes commands on slots that are led elsewhere, instead of answering `MOVED`.
     #[inline]
-    pub(crate) const fn forwards(self) -> bool {
+    pub(crate) const fn proxies(self) -> bool {
         matches!(self, Self::Plain)
     }
 
@@ -32,7 +32,7 @@ impl Mode {
     pub(crate) const fn scope_of(self, command: &Command, database: u8) -> Scope {
         Scope {
             database,
-            is_across: self.forwards() && matches!(command.id, Id::SORT | Id::SORT_RO),
+            is_across: self.proxies() && matches!(command.id, Id::SORT | Id::SORT_RO),
         }
     }
 
@@ -48,7 +48,7 @@ impl Mode {
 /// A connection's record of the listener that accepted it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Listener {
-    pub(crate) mode: Mode,
+    pub(crate) redis_mode: RedisMode,
     /// The listener's position among the node's. Cluster clients are sent to other nodes' listeners at the same position.
     pub(crate) index: usize,
     pub(crate) ip: IpAddr,
@@ -57,39 +57,39 @@ pub(crate) struct Listener {
 
 /// A node's listeners. Those of [`Settings::listeners`] come first, because other nodes know them by position.
 #[derive(Debug)]
-pub(crate) struct Listeners(Vec<(SocketAddr, Mode)>);
+pub(crate) struct Listeners(Vec<(SocketAddr, RedisMode)>);
 
 impl Listeners {
     /// The listeners of these settings. A driver without sockets names no address, and gets one listener on port 0.
     pub(crate) fn new(settings: &Settings) -> Self {
-        let mode = if settings.forward { Mode::Plain } else { Mode::Cluster };
+        let mode = if settings.proxies { RedisMode::Plain } else { RedisMode::Cluster };
         let unbound = settings.listeners.is_empty().then(|| SocketAddr::from(([0; 4], 0)));
         let addresses = settings.listeners.iter().copied().chain(unbound);
         Self(addresses.map(|address| (address, mode)).collect())
     }
 
     pub(crate) fn add_plain(&mut self, address: SocketAddr) {
-        self.0.push((address, Mode::Plain));
+        self.0.push((address, RedisMode::Plain));
     }
 
     pub(crate) fn has_plain(&self) -> bool {
-        self.0.iter().any(|&(_, mode)| mode == Mode::Plain)
+        self.0.iter().any(|&(_, mode)| mode == RedisMode::Plain)
     }
 
     /// Returns a listener's index among the non-cluster listeners, or 0 for a cluster listener.
     pub(crate) fn plain_position(&self, listener: Listener) -> usize {
-        let before = self.0[..listener.index].iter().filter(|it| it.1 == Mode::Plain);
-        if listener.mode == Mode::Plain { before.count() } else { 0 }
+        let before = self.0[..listener.index].iter().filter(|it| it.1 == RedisMode::Plain);
+        if listener.redis_mode == RedisMode::Plain { before.count() } else { 0 }
     }
 
     /// The listener of a client that reached the node at `to`; the first one if none matches.
     pub(crate) fn find_by_address(&self, to: SocketAddr) -> Listener {
-        let accepts = |(address, _): &(SocketAddr, Mode)| {
+        let accepts = |(address, _): &(SocketAddr, RedisMode)| {
             let is_wildcard = address.ip().is_unspecified() && address.is_ipv4() == to.is_ipv4();
             address.port() == to.port() && (is_wildcard || address.ip() == to.ip())
         };
         let index = self.0.iter().position(accepts).unwrap_or(0);
-        let (address, mode) = self.0[index];
-        Listener { mode, index, ip: address.ip(), port: address.port() }
+        let (address, redis_mode) = self.0[index];
+        Listener { redis_mode, index, ip: address.ip(), port: address.port() }
     }
 }

@@ -7,10 +7,11 @@ mod sentinel;
 mod settings;
 mod view;
 
-pub(crate) use listeners::{Listener, Listeners, Mode};
+pub(crate) use listeners::{Listener, Listeners, RedisMode};
 pub(crate) use outages::Outages;
 pub(crate) use parameters::{
-    ARGUMENT_MAX, Assignment, Class, LOG_LEVELS, Parameter, Parameters, QUERY_MAX, SIZE_MIN, Stamp,
+    Assignment, BULK_LEN_MAX, Class, LOG_LEVELS, Parameter, Parameters, QUERY_BUFFER_MAX,
+    SIZE_LIMIT_MIN, Stamp,
 };
 pub(crate) use sentinel::{
     MASTER_NAMES_SETTING, NO_PASSWORD_SETTING, REPLICA_ROLE_SETTING, SentinelEvent,

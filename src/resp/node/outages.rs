@@ -15,8 +15,8 @@ pub(crate) struct Outages {
     /// The groups that the view shows to lack a majority or a leader.
     down_in_view: VecSet<GroupId>,
     /// The groups whose last call has ended without an answer.
-    unresponsive: VecSet<GroupId>,
-    /// A further group seems down, and the work in flight has not reacted yet.
+    unresponsive_groups: VecSet<GroupId>,
+    /// Whether another group has gone down since the commands in flight last checked for outages.
     has_new_outage: bool,
 }
 
@@ -24,22 +24,20 @@ impl Outages {
     /// Whether no group seems down.
     #[inline]
     pub(crate) const fn is_empty(&self) -> bool {
-        self.down_in_view.is_empty() && self.unresponsive.is_empty()
+        self.down_in_view.is_empty() && self.unresponsive_groups.is_empty()
     }
 
-    /// Whether the group of a slot seems down.
     #[inline]
     pub(crate) fn is_slot_down(&self, view: &View, slot: Slot) -> bool {
         !self.is_empty() && self.is_down(view.group_of(slot))
     }
 
     fn is_down(&self, group: GroupId) -> bool {
-        self.down_in_view.contains(&group) || self.unresponsive.contains(&group)
+        self.down_in_view.contains(&group) || self.unresponsive_groups.contains(&group)
     }
 
-    /// Updates the groups that seem down from a new view.
     pub(crate) fn update_view(&mut self, view: &View) {
-        self.unresponsive.retain(|&group| view.map.group(group).is_some());
+        self.unresponsive_groups.retain(|&group| view.map.group(group).is_some());
         let mut reported = VecSet::new();
         let groups = if view.has_node_down() { &view.map.groups[..] } else { &[] };
         for group in groups.iter().map(|it| it.id).filter(|&it| view.lacks_quorum(it)) {
@@ -53,8 +51,8 @@ impl Outages {
     #[inline]
     pub(crate) fn record(&mut self, view: &View, slot: Option<Slot>, outcome: &Outcome<'_>) {
         match (outcome, slot) {
-            (Outcome::Applied(applied), _) if !self.unresponsive.is_empty() => {
-                self.unresponsive.remove(&applied.place.group);
+            (Outcome::Applied(applied), _) if !self.unresponsive_groups.is_empty() => {
+                self.unresponsive_groups.remove(&applied.place.group);
             }
             (
                 Outcome::Rejected(
@@ -65,7 +63,7 @@ impl Outages {
             ) => {
                 let group = view.group_of(slot);
                 self.has_new_outage |= !self.is_down(group);
-                self.unresponsive.insert(group);
+                self.unresponsive_groups.insert(group);
             }
             _ => {}
         }

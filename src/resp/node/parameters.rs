@@ -3,7 +3,7 @@
 use sunstar_base::Time;
 use sunstar_base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX};
 
-/// A setting that is a number.
+/// A numeric setting that `CONFIG SET` can change at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Parameter {
     /// The slow log's threshold in microseconds (`slowlog-log-slower-than`); negative disables the log.
@@ -21,7 +21,7 @@ pub(crate) enum Parameter {
     /// The maximum size in bytes of an argument (`proto-max-bulk-len`).
     ArgumentBytesMax,
     /// The maximum size in bytes of a command, a transaction or a buffered pipeline (`client-query-buffer-limit`).
-    QueryMax,
+    QueryBufferMax,
     /// Seconds of silence after which TCP probes a new client's connection (`tcp-keepalive`); 0: never.
     KeepaliveSeconds,
     /// The maximum length of `ACL LOG` (`acllog-max-len`).
@@ -42,10 +42,10 @@ pub(crate) enum Parameter {
 
 const COUNT: usize = Parameter::PubSubSoftSeconds as usize + 1;
 
-/// The upper bounds of `proto-max-bulk-len` and `client-query-buffer-limit`. `SIZE_MIN` is Redis' lower bound of both.
-pub(crate) const ARGUMENT_MAX: i64 = (LONG_VALUE_MAX as u64).cast_signed();
-pub(crate) const QUERY_MAX: i64 = (LONG_CALL_MAX as u64).cast_signed();
-pub(crate) const SIZE_MIN: i64 = 1 << 20;
+/// The upper bounds of `proto-max-bulk-len` and `client-query-buffer-limit`. `SIZE_LIMIT_MIN` is Redis' lower bound of both.
+pub(crate) const BULK_LEN_MAX: i64 = (LONG_VALUE_MAX as u64).cast_signed();
+pub(crate) const QUERY_BUFFER_MAX: i64 = (LONG_CALL_MAX as u64).cast_signed();
+pub(crate) const SIZE_LIMIT_MIN: i64 = 1 << 20;
 
 /// Redis' names for how much is logged, from most to least.
 pub(crate) const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
@@ -56,8 +56,8 @@ const DEFAULTS: &[(Parameter, i64)] = &[
     (Parameter::SlowCommandsMax, 128),
     (Parameter::LatencyTracking, 1),
     (Parameter::ClientsMax, 10_000),
-    (Parameter::ArgumentBytesMax, ARGUMENT_MAX),
-    (Parameter::QueryMax, QUERY_MAX),
+    (Parameter::ArgumentBytesMax, BULK_LEN_MAX),
+    (Parameter::QueryBufferMax, QUERY_BUFFER_MAX),
     (Parameter::KeepaliveSeconds, 300),
     (Parameter::AclLogMax, 128),
     (Parameter::LogLevel, 2),
@@ -111,7 +111,6 @@ impl Class {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Stamp(pub(crate) Time, pub(crate) u16);
 
-/// A setting's new value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Assignment {
     pub(crate) parameter: Parameter,
@@ -121,12 +120,11 @@ pub(crate) struct Assignment {
     pub(crate) is_local: bool,
 }
 
-/// The current value of each [`Parameter`].
 #[derive(Clone, Debug)]
 pub(crate) struct Parameters {
     values: [i64; COUNT],
     /// The stamp of the change that each value comes from.
-    stamps: [Stamp; COUNT],
+    change_stamps: [Stamp; COUNT],
     is_local: [bool; COUNT],
 }
 
@@ -136,7 +134,7 @@ impl Default for Parameters {
         for &(parameter, value) in DEFAULTS {
             values[parameter as usize] = value;
         }
-        Self { values, stamps: [Stamp(Time(0), 0); COUNT], is_local: [false; COUNT] }
+        Self { values, change_stamps: [Stamp(Time(0), 0); COUNT], is_local: [false; COUNT] }
     }
 }
 
@@ -150,7 +148,6 @@ impl Parameters {
         self.get(parameter).unsigned_abs()
     }
 
-    /// The value of a parameter, as a size or an index.
     pub(crate) fn get_usize(&self, parameter: Parameter) -> usize {
         usize::try_from(self.get_u64(parameter)).unwrap_or(usize::MAX)
     }
@@ -162,19 +159,24 @@ impl Parameters {
 
     /// Whether `CONFIG SET` has changed the parameter, here or for the cluster.
     pub(crate) fn is_changed(&self, parameter: Parameter) -> bool {
-        self.stamps[parameter as usize] > Stamp(Time(0), 0)
+        self.change_stamps[parameter as usize] > Stamp(Time(0), 0)
     }
 
     /// Sets the value that holds until `CONFIG SET` changes it.
-    pub(crate) fn preset(&mut self, parameter: Parameter, value: i64) {
-        self.change(Assignment { parameter, value, stamp: Stamp(Time(0), 0), is_local: false });
+    pub(crate) fn set_initial(&mut self, parameter: Parameter, value: i64) {
+        self.apply_change(Assignment {
+            parameter,
+            value,
+            stamp: Stamp(Time(0), 0),
+            is_local: false,
+        });
     }
 
     /// Applies a change, unless a later one was applied already.
-    pub(crate) fn change(&mut self, change: Assignment) {
+    pub(crate) fn apply_change(&mut self, change: Assignment) {
         let at = change.parameter as usize;
-        if change.stamp >= self.stamps[at] {
-            (self.values[at], self.stamps[at]) = (change.value, change.stamp);
+        if change.stamp >= self.change_stamps[at] {
+            (self.values[at], self.change_stamps[at]) = (change.value, change.stamp);
             self.is_local[at] = change.is_local;
         }
     }
@@ -196,7 +198,7 @@ mod tests {
         for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [1, 0, 2]] {
             let mut parameters = Parameters::default();
             for at in order {
-                parameters.change(changes[at]);
+                parameters.apply_change(changes[at]);
             }
             assert_eq!(parameters.get(Parameter::ClientsMax), 2, "{order:?}");
             assert_eq!(parameters.get(Parameter::IdleSeconds), 0);

@@ -9,23 +9,22 @@ pub(crate) const REPLICA_ROLE_SETTING: &str = "sentinel-replica-role";
 /// The setting that lets clients use the Sentinels before they log in.
 pub(crate) const NO_PASSWORD_SETTING: &str = "sentinel-without-password";
 
-/// An event that the Sentinel announces about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SentinelEvent {
     /// The node's clients should switch to the master.
-    Switch,
-    /// The node has become one of the replicas.
+    Failover,
     NewReplica,
     Down,
     Recovered,
 }
 
 impl SentinelEvent {
-    pub(crate) const ALL: [Self; 4] = [Self::Switch, Self::NewReplica, Self::Down, Self::Recovered];
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Failover, Self::NewReplica, Self::Down, Self::Recovered];
 
     pub(crate) const fn channel(self) -> &'static [u8] {
         match self {
-            Self::Switch => b"+switch-master",
+            Self::Failover => b"+switch-master",
             Self::NewReplica => b"+slave",
             Self::Down => b"+sdown",
             Self::Recovered => b"-sdown",

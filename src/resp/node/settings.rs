@@ -20,7 +20,7 @@ pub struct Settings {
     /// The addresses on which the node listens for Redis clients.
     pub listeners: Vec<SocketAddr>,
     /// Whether the `listeners` forward commands on slots that are led elsewhere, instead of answering `MOVED`.
-    pub forward: bool,
+    pub proxies: bool,
     /// The timeout of a command, after which its client is told that the outcome is unknown. It starts anew whenever the
     /// command's group says that it is busy with long calls.
     pub timeout: Micros,
@@ -31,7 +31,7 @@ pub struct Settings {
     /// Microseconds since 1970 at the node's time zero: what its wall clock says at the start.
     pub wall_offset: u64,
     /// The most bytes of state that the node may hold (`--memory`).
-    pub memory: u64,
+    pub memory_max: u64,
     /// The ID of the node's process.
     pub process_id: u32,
     /// The `run_id` of `INFO`: forty hexadecimal digits, new at each start of the node.

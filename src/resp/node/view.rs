@@ -124,7 +124,6 @@ impl View {
         self.nodes.values().any(|node| !node.is_up)
     }
 
-    /// How many of these nodes are known to be down.
     fn count_nodes_down<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
         nodes.into_iter().filter(|it| self.nodes.get(it).is_some_and(|node| !node.is_up)).count()
     }
@@ -134,12 +133,10 @@ impl View {
         self.map.groups.iter().map(|group| group.members.len() / 2).min().unwrap_or(0)
     }
 
-    /// The group that owns a slot.
     pub(crate) fn group_of(&self, slot: Slot) -> GroupId {
         self.map.group_of(slot)
     }
 
-    /// Whether one group has all these slots.
     pub(crate) fn are_in_one_group(&self, slots: &[Slot]) -> bool {
         let group = self.group_of(slots[0]);
         slots.iter().all(|&slot| self.group_of(slot) == group)

@@ -16,13 +16,13 @@ use sunstar_wire::pubsub::Answer;
 use sunstar_wire::resp::Writer;
 
 use crate::connection::Deferred;
-use crate::context::{Content, Context, CoreQuery, CoreReply, Output};
+use crate::context::{Context, CoreQuery, CoreReply, MessageBody, Output};
 
 /// This core's broadcasts, and the requests that it has received from other cores.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
     /// The requests from other cores, each with its core's number and its ticket.
-    pub(crate) incoming: VecDeque<(u16, u64, CoreQuery)>,
+    pub(crate) incoming_requests: VecDeque<(u16, u64, CoreQuery)>,
     /// The broadcasts that are not sent yet.
     pub(crate) unsent: VecDeque<Broadcast>,
     /// The broadcasts that wait for responses, by ticket.
@@ -30,7 +30,6 @@ pub(crate) struct Broadcasts {
     last_ticket: u64,
 }
 
-/// Writes the client's reply from the responses of all cores.
 pub(crate) type ReplyFn = Box<dyn FnOnce(&Context, Vec<CoreReply>, &mut Writer<'_>)>;
 
 /// A command that waits for all cores.
@@ -42,7 +41,7 @@ pub(crate) struct Broadcast {
     pub(crate) replies: Vec<CoreReply>,
     /// The merged response of all gateways of the cluster, if they were queried first.
     pub(crate) merged: Option<Answer>,
-    pub(crate) compose: ReplyFn,
+    pub(crate) reply_fn: ReplyFn,
 }
 
 impl fmt::Debug for Broadcast {
@@ -52,15 +51,15 @@ impl fmt::Debug for Broadcast {
 }
 
 impl Broadcasts {
-    pub(crate) fn enqueue(&mut self, reply: Deferred, request: CoreQuery, compose: ReplyFn) {
+    pub(crate) fn enqueue(&mut self, reply: Deferred, request: CoreQuery, reply_fn: ReplyFn) {
         let (next, replies, merged) = (None, Vec::new(), None);
-        self.unsent.push_back(Broadcast { reply, request, next, replies, merged, compose });
+        self.unsent.push_back(Broadcast { reply, request, next, replies, merged, reply_fn });
     }
 
     /// Whether a request waits to be sent or answered.
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
-        !self.incoming.is_empty() || !self.unsent.is_empty()
+        !self.incoming_requests.is_empty() || !self.unsent.is_empty()
     }
 
     /// Whether any broadcast waits for responses.
@@ -76,12 +75,12 @@ impl Broadcasts {
         self.in_flight.insert(ticket, inquiry);
         match question {
             CoreQuery::EditUsers(request) => cx.outbox.emit(Output::EditUsers { ticket, request }),
-            CoreQuery::Export(connection) => {
+            CoreQuery::ExportRdb(connection) => {
                 cx.outbox.emit(Output::ExportRdb { ticket, connection })
             }
             _ => {
                 for core in cx.other_cores() {
-                    cx.send_to(core, Content::Request { ticket, request: question.clone() });
+                    cx.send_to(core, MessageBody::Request { ticket, request: question.clone() });
                 }
                 return Some((ticket, question));
             }

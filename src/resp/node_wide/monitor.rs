@@ -11,7 +11,7 @@ use sunstar_base::call::arguments_of;
 use sunstar_commands::{Command, Flags, Id};
 
 use crate::connection::{Connection, is_secret};
-use crate::context::{Content, Context};
+use crate::context::{Context, MessageBody};
 use crate::protocol::Args;
 
 /// The maximum bytes of one command's arguments that `MONITOR` shows. The line says how much is omitted.
@@ -20,7 +20,6 @@ const SHOWN_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 /// The `MONITOR` clients of the node, and the lines that they have yet to get.
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
-    /// This core's `MONITOR` clients.
     local_clients: Vec<ConnectionId>,
     /// The other cores that have `MONITOR` clients.
     remote_cores: Vec<u16>,
@@ -29,7 +28,6 @@ pub(crate) struct Monitors {
 }
 
 impl Monitors {
-    /// Records whether another core has `MONITOR` clients.
     pub(crate) fn set_core_monitoring(&mut self, core: u16, listens: bool) {
         self.remote_cores.retain(|&other| other != core);
         if listens {
@@ -50,7 +48,6 @@ impl Monitors {
         }
     }
 
-    /// Removes a connection from the `MONITOR` clients, if it is one.
     pub(crate) fn end_monitor(&mut self, cx: &mut Context, connection: ConnectionId) {
         let before = self.local_clients.len();
         self.local_clients.retain(|&own| own != connection);
@@ -105,7 +102,7 @@ impl Monitors {
             }
             lines.push_str(" \"");
             let (shown, more) = argument.split_at(argument.len().min(room));
-            quote(shown, lines);
+            push_escaped(shown, lines);
             if !more.is_empty() {
                 write!(lines, "... ({} more bytes)", more.len()).expect("fits");
             }
@@ -123,13 +120,12 @@ impl Monitors {
         }
         let lines = std::mem::take(&mut self.lines).into_bytes();
         for core in self.remote_cores.clone() {
-            cx.send_to(core, Content::MonitorLines(lines.clone()));
+            cx.send_to(core, MessageBody::MonitorLines(lines.clone()));
         }
         self.deliver_lines(cx, &lines);
         true
     }
 
-    /// Sends lines to this core's `MONITOR` clients.
     pub(crate) fn deliver_lines(&mut self, cx: &mut Context, lines: &[u8]) {
         for &connection in &self.local_clients {
             if let Some(state) = cx.connections.get_mut(connection) {
@@ -142,12 +138,12 @@ impl Monitors {
 
 fn announce_monitors(cx: &mut Context, listens: bool) {
     for core in cx.other_cores() {
-        cx.send_to(core, Content::HasMonitors(listens));
+        cx.send_to(core, MessageBody::HasMonitors(listens));
     }
 }
 
 /// Appends `bytes`, escaping quotes, line ends and unprintable bytes.
-fn quote(bytes: &[u8], text: &mut String) {
+fn push_escaped(bytes: &[u8], text: &mut String) {
     for &byte in bytes {
         match byte {
             b'\\' => text.push_str("\\\\"),
@@ -165,12 +161,12 @@ fn quote(bytes: &[u8], text: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use super::quote;
+    use super::push_escaped;
 
     #[test]
     fn unprintable_bytes_are_escaped() {
         let mut text = String::new();
-        quote(b"a \"b\\\r\n\t\x07\x08\x00\xff~", &mut text);
+        push_escaped(b"a \"b\\\r\n\t\x07\x08\x00\xff~", &mut text);
         assert_eq!(text, "a \\\"b\\\\\\r\\n\\t\\a\\b\\x00\\xff~");
     }
 }

@@ -17,19 +17,19 @@ use crate::node::{Listener, REPLICA_ROLE_SETTING, SentinelEvent, View};
 const MASTER_NAMES_MAX: usize = 256;
 
 /// How long a view must be stable before it is announced. A node that is being cut off loses the others one by one.
-const SETTLE_TIME: Micros = Micros::from_millis(500);
+const VIEW_SETTLE_TIME: Micros = Micros::from_millis(500);
 
-/// The maximum number of `SETTLE_TIME` periods to wait for the largest group to elect a leader, which it may never do.
+/// The maximum number of `VIEW_SETTLE_TIME` periods to wait for the largest group to elect a leader, which it may never do.
 const ANNOUNCE_DELAYS_MAX: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sentinel {
     /// The names of masters that clients of the cluster have asked about.
-    pub(crate) names: BTreeSet<String>,
+    pub(crate) master_names: BTreeSet<String>,
     /// The nodes that were seen with a plain listener.
-    nodes: BTreeMap<NodeId, Peer>,
+    nodes: BTreeMap<NodeId, MonitoredNode>,
     /// The master at the last announcement.
-    master: Option<NodeId>,
+    announced_master: Option<NodeId>,
     /// When the next announcement is due; set if the view has changed since the last one.
     announce_at: Option<Time>,
     /// How often the announcement was delayed since a node last went up or down.
@@ -37,10 +37,10 @@ pub(crate) struct Sentinel {
 }
 
 #[derive(Debug)]
-struct Peer {
+struct MonitoredNode {
     /// The addresses of the node's plain listeners, which the view may forget when the node is down.
     addresses: String,
-    announced: NodeStatus,
+    announced_status: NodeStatus,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub(crate) fn master_of(cx: &Context) -> Option<NodeId> {
 
 /// Returns the master's address if this node reports itself as a replica on this listener.
 pub(crate) fn reported_master(cx: &Context, listener: Listener) -> Option<(&str, u16)> {
-    if !listener.mode.forwards() || !cx.is_setting_enabled(REPLICA_ROLE_SETTING) {
+    if !listener.redis_mode.proxies() || !cx.is_setting_enabled(REPLICA_ROLE_SETTING) {
         return None;
     }
     let master = master_of(cx).filter(|&master| master != cx.view.node)?;
@@ -85,9 +85,9 @@ pub(crate) fn reported_master(cx: &Context, listener: Listener) -> Option<(&str,
 impl Sentinel {
     /// Remembers a master's name that a client has asked about. Returns whether the name is new.
     pub(crate) fn remember_master_name(&mut self, name: &str) -> bool {
-        self.names.len() < MASTER_NAMES_MAX
+        self.master_names.len() < MASTER_NAMES_MAX
             && name.len() <= MASTER_NAMES_MAX
-            && self.names.insert(name.to_owned())
+            && self.master_names.insert(name.to_owned())
     }
 
     /// Compares the current view with the `new` one that replaces it, and schedules an announcement if they differ.
@@ -97,19 +97,21 @@ impl Sentinel {
         if !have_nodes_changed && old.leaders == new.leaders && old.map.epoch == new.map.epoch {
             return;
         }
-        for (view, announced) in [(old, NodeStatus::Up), (new, NodeStatus::New)] {
+        for (view, announced_status) in [(old, NodeStatus::Up), (new, NodeStatus::New)] {
             for (node, addresses) in plain_nodes(view) {
-                let known =
-                    self.nodes.entry(node).or_insert(Peer { addresses: String::new(), announced });
+                let known = self
+                    .nodes
+                    .entry(node)
+                    .or_insert(MonitoredNode { addresses: String::new(), announced_status });
                 addresses.clone_into(&mut known.addresses);
             }
         }
         if self.nodes.is_empty() {
             return;
         }
-        self.master = self.master.or_else(|| old.largest_group_leader());
+        self.announced_master = self.announced_master.or_else(|| old.largest_group_leader());
         if have_nodes_changed || self.announce_at.is_none() {
-            (self.announce_at, self.announce_delays) = (Some(cx.now + SETTLE_TIME), 0);
+            (self.announce_at, self.announce_delays) = (Some(cx.now + VIEW_SETTLE_TIME), 0);
         }
     }
 
@@ -126,23 +128,25 @@ impl Sentinel {
         let leader = view.largest_group_leader();
         if !cx.has_majority() || leader.is_none() && self.announce_delays < ANNOUNCE_DELAYS_MAX {
             (self.announce_at, self.announce_delays) =
-                (Some(cx.now + SETTLE_TIME), self.announce_delays.saturating_add(1));
+                (Some(cx.now + VIEW_SETTLE_TIME), self.announce_delays.saturating_add(1));
             return None;
         }
         let master =
             leader.filter(|&it| is_up(it)).or_else(|| Some(plain_nodes(view).next()?.0))?;
-        let demoted =
-            self.master.replace(master).filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
+        let demoted = self
+            .announced_master
+            .replace(master)
+            .filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
         let mut news = Announcement { master, events: Vec::new(), has_new_node: false };
         for (&node, known) in &mut self.nodes {
             let now = if is_up(node) { NodeStatus::Up } else { NodeStatus::Down };
-            let before = std::mem::replace(&mut known.announced, now);
+            let before = std::mem::replace(&mut known.announced_status, now);
             news.has_new_node |= now == NodeStatus::Up && before != now;
             let events: &[SentinelEvent] = match (before, now) {
                 _ if node == master => &[],
                 (NodeStatus::Down, NodeStatus::Down) => &[],
-                (_, NodeStatus::Down) => &[SentinelEvent::Switch, SentinelEvent::Down],
-                _ if demoted == Some(node) => &[SentinelEvent::Switch, SentinelEvent::NewReplica],
+                (_, NodeStatus::Down) => &[SentinelEvent::Failover, SentinelEvent::Down],
+                _ if demoted == Some(node) => &[SentinelEvent::Failover, SentinelEvent::NewReplica],
                 (NodeStatus::Down, _) => &[SentinelEvent::Recovered],
                 (NodeStatus::New, _) => &[SentinelEvent::NewReplica],
                 (NodeStatus::Up, _) => &[],

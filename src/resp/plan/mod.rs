@@ -22,14 +22,14 @@ mod watch;
 mod work;
 
 pub(crate) use outline::{Summary, Traits, block_timeout, is_one_slot};
-pub(crate) use planner::{ENVELOPE_BYTES, PlanContext, plan};
-pub(crate) use policy::{CrossGroupPolicy, Order, Policy};
+pub(crate) use planner::{CALL_OVERHEAD_MAX, PlanContext, plan_work};
+pub(crate) use policy::{CrossGroupPolicy, Order, RoutingPolicy};
 pub(crate) use reach::{Access, AccessMode, AccessSet};
 pub(crate) use reply::ExecReply;
-pub(crate) use route::{Call, Plan, ReadValidation, Route, Routing, Sharing, WaitAt};
+pub(crate) use route::{CallKind, Plan, ReadValidation, Route, Routing, Sharing, WaitSite};
 pub(crate) use sources::{ScriptSource, ScriptSources, hash_prefix_of};
 pub(crate) use split::{ABORTED, SplitCommand};
 pub(crate) use steps::{MergeInfo, Request, Step, Steps};
-pub(crate) use transaction::{Exec, ExecCall, Multi, Transaction};
+pub(crate) use transaction::{ExecCall, ExecProgress, MultiState, Transaction};
 pub(crate) use watch::{WATCHED_BYTES_MAX, WatchedKey, Watchlist};
 pub(crate) use work::Work;

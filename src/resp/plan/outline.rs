@@ -10,7 +10,7 @@ use crate::protocol::Args;
 pub(super) const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 
 /// The fixed cost in bytes that each per-slot call of a split command counts against the in-flight limit.
-pub(super) const PART_OVERHEAD: usize = 1 << 10;
+pub(super) const SLOT_CALL_OVERHEAD: usize = 1 << 10;
 
 /// The maximum bytes of `MSETEX` options that are repeated for each slot. Any single TTL option fits.
 const OPTION_BYTES_MAX: usize = 128;
@@ -36,7 +36,7 @@ bitflags::bitflags! {
         const ANY_KEYS = 1 << 2;
         /// The effect in one slot may depend on data in another, as with `RENAME`.
         const DEPENDENT = 1 << 3;
-        /// The work would mean something else if it were split by slot.
+        /// Splitting the command or transaction by slot would change its meaning.
         const INDIVISIBLE = 1 << 4;
         /// The work has a command on the whole keyspace, such as `FLUSHALL` or `DBSIZE`.
         const KEYSPACE = 1 << 5;
@@ -62,7 +62,7 @@ bitflags::bitflags! {
         const ONCE = 1 << 14;
         /// The work is never batched with other pipelined commands, because its call has a prefix or is sent later.
         const DIRECT = 1 << 15;
-        /// The work names no key, and goes to any slot that can answer.
+        /// The command or transaction names no key, so it is sent to any available slot.
         const KEYLESS = 1 << 16;
         /// The work has too many slots or bytes for all its parts to be in flight at once.
         const BULKY = 1 << 17;
@@ -70,7 +70,6 @@ bitflags::bitflags! {
 }
 
 impl Summary<'_> {
-    /// Whether the work has any of these traits.
     #[inline]
     pub(crate) const fn has(self, traits: Traits) -> bool {
         self.traits.intersects(traits)
@@ -125,10 +124,10 @@ impl Traits {
             | Self::INDIVISIBLE.only_if(!is_divisible_msetex(command, args, slots.len()))
     }
 
-    /// Returns [`Self::BULKY`] if parts with this many keys and bytes cannot all be in flight at once.
+    /// Returns [`Self::BULKY`] if a command with this many keys and bytes, split by slot, exceeds the in-flight limit.
     #[inline]
     pub(crate) const fn from_size(keys: usize, bytes: usize) -> Self {
-        Self::BULKY.only_if(bytes + keys * PART_OVERHEAD > IN_FLIGHT_BYTES_MAX)
+        Self::BULKY.only_if(bytes + keys * SLOT_CALL_OVERHEAD > IN_FLIGHT_BYTES_MAX)
     }
 
     #[inline]

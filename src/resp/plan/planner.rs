@@ -10,16 +10,16 @@
 use sunstar_base::Rules;
 
 use super::outline::{Summary, Traits};
-use super::policy::{CrossGroupPolicy, Order, Policy};
+use super::policy::{CrossGroupPolicy, Order, RoutingPolicy};
 use super::reach::{Access, AccessMode};
-use super::route::{Call, Plan, ReadValidation, Route, Routing, Sharing, WaitAt};
-use crate::node::{Mode, Outages, View};
+use super::route::{CallKind, Plan, ReadValidation, Route, Routing, Sharing, WaitSite};
+use crate::node::{Outages, RedisMode, View};
 
 /// The maximum bytes that a scope and an upper-case name add to a command's arguments.
 const CALL_PREFIX_BYTES: usize = 32;
 
-/// The most bytes that the scope, the name and the head of a lock or a transaction add to a command's arguments.
-pub(crate) const ENVELOPE_BYTES: usize = CALL_PREFIX_BYTES + 128;
+/// The maximum bytes that a call adds to a command's arguments: scope prefix, name, and lock or transaction header.
+pub(crate) const CALL_OVERHEAD_MAX: usize = CALL_PREFIX_BYTES + 128;
 
 /// The size in bytes of the largest work that may share a commit.
 const SHARED_WORK_BYTES_MAX: usize = 64 << 10;
@@ -36,11 +36,10 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) is_single_group: bool,
     pub(crate) outages: &'a Outages,
     pub(crate) rules: Rules,
-    pub(crate) policy: Policy,
-    pub(crate) mode: Mode,
+    pub(crate) policy: RoutingPolicy,
+    pub(crate) redis_mode: RedisMode,
     /// The longest call that fits a frame. A longer one is sent in chunks, and is not ordered with other calls.
     pub(crate) call_bytes_max: usize,
-    /// How the connection's commands in flight are routed.
     pub(crate) routing: Routing,
     /// The client uses `CLIENT TRACKING`. Its invalidations are ordered by its own calls, so it shares no commit.
     pub(crate) is_caching: bool,
@@ -52,16 +51,15 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) is_releasing_locks: bool,
 }
 
-/// Chooses the route of a command or transaction.
 #[expect(clippy::inline_always, reason = "only the rare routes then build the whole situation")]
 #[inline(always)]
-pub(crate) fn plan(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
+pub(crate) fn plan_work(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let needs_more = work.has(Traits::KEYSPACE | Traits::WALKS | Traits::BLOCKS | Traits::TRY)
         || work.has(Traits::ANY_KEYS) && at.scripts_need_routing();
     if !needs_more && !work.slots.is_empty() && work.has_one_slot() {
         plan_one_slot(work, at)
     } else {
-        plan_general(work, at)
+        plan_slow_path(work, at)
     }
 }
 
@@ -71,13 +69,13 @@ pub(crate) fn plan(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 fn plan_one_slot(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let names_all = !work.has(Traits::ANY_KEYS | Traits::TRANSACTION | Traits::ONCE);
     let (way, slot) = (work.mode(), work.slots[0]);
-    let reach = if names_all { way.on(slot) } else { way.via_slot(slot) };
+    let reach = if names_all { way.on_slot(slot) } else { way.via_slot(slot) };
     let plain = Plan {
         is_exclusive: work.size + CALL_PREFIX_BYTES > at.call_bytes_max,
-        ..Plan::new(Route::OneGroup(Call::Plain), reach)
+        ..Plan::new(Route::OneGroup(CallKind::Plain), reach)
     };
     match at.routing {
-        Routing::Scattered | Routing::Locked if may_join_locked_batch(work, at) => {
+        Routing::MultiGroup | Routing::Locked if may_join_locked_batch(work, at) => {
             Plan::new(Route::LockedBatch, reach)
         }
         Routing::Merged { .. } if !work.traits.contains(Traits::READS | Traits::UNLOGGED) => {
@@ -89,7 +87,7 @@ fn plan_one_slot(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 
 #[inline]
 fn may_join_locked_batch(work: Summary<'_>, at: PlanContext<'_>) -> bool {
-    let needs_order = match at.order() {
+    let needs_order = match at.pipeline_order() {
         Order::None => false,
         Order::Group => !at.is_single_group,
         Order::Slot => true,
@@ -98,7 +96,7 @@ fn may_join_locked_batch(work: Summary<'_>, at: PlanContext<'_>) -> bool {
 }
 
 #[inline(never)]
-fn plan_general(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
+fn plan_slow_path(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     if work.slots.is_empty() {
         Plan::new(Route::Local, AccessMode::Write.into())
     } else if work.has(Traits::WALKS) {
@@ -116,7 +114,7 @@ fn plan_general(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 fn plan_scan(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     if work.has(Traits::KEYSPACE) && at.is_atomic() {
         Plan::exclusive(Route::ValidatedRead(ReadValidation::KeySetUnchanged), AccessMode::Read)
-    } else if at.order() != Order::None && at.has_many_groups() {
+    } else if at.pipeline_order() != Order::None && at.has_many_groups() {
         Plan::new(Route::ValidatedRead(ReadValidation::WaitForLocks), AccessMode::Read.into())
     } else {
         Plan::new(Route::Split, AccessMode::Read.into())
@@ -126,13 +124,13 @@ fn plan_scan(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 fn blocking_route(work: Summary<'_>, at: PlanContext<'_>) -> Route {
     let may_split = at.policy.cross_group == CrossGroupPolicy::Split && work.has(Traits::PLAIN_POP);
     if work.has_one_slot() {
-        Route::Wait(WaitAt::OneGroup { may_split: false })
-    } else if !at.mode.forwards() {
+        Route::Wait(WaitSite::OneGroup { may_split: false })
+    } else if !at.redis_mode.proxies() {
         Route::CrossSlot
     } else if !work.has(Traits::RESUMED | Traits::ONCE) && at.view.are_in_one_group(work.slots) {
-        Route::Wait(WaitAt::OneGroup { may_split: at.is_atomic() && at.rules.hands_back_waits() })
+        Route::Wait(WaitSite::OneGroup { may_split: at.is_atomic() && at.rules.hands_back_waits() })
     } else if at.is_atomic() || may_split {
-        Route::Wait(WaitAt::Gateway)
+        Route::Wait(WaitSite::Gateway)
     } else {
         Route::CrossSlot
     }
@@ -144,10 +142,12 @@ fn plan_atomic(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     if let Some(plan) = plan_shared_commit(work, at, is_local) {
         return plan;
     }
-    let is_chained = is_local && at.order() == Order::Group && !work.has(Traits::TRY);
+    let is_chained = is_local && at.pipeline_order() == Order::Group && !work.has(Traits::TRY);
     let needs_commit = Traits::ANY_KEYS | Traits::DEPENDENT | Traits::KEYSPACE;
     let route = if is_local && !work.has(Traits::WOKEN) {
-        Route::OneGroup(Call::Tentative { blocks_pipeline: is_chained && at.rules.stops_chains() })
+        Route::OneGroup(CallKind::Tentative {
+            blocks_pipeline: is_chained && at.rules.stops_chains(),
+        })
     } else if work.has(Traits::READS) && !work.has(needs_commit) {
         Route::ValidatedRead(ReadValidation::KeysUnchanged)
     } else {
@@ -163,12 +163,12 @@ fn plan_atomic(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
             || reports_reads
             || work.has(Traits::KEYSPACE | Traits::TRY | Traits::BULKY)
             || at.exceeds_frame(work),
-        sharing: if may_share_commit(work, at) { Sharing::Clients } else { Sharing::Never },
+        sharing: if may_share_commit(work, at) { Sharing::OtherClients } else { Sharing::Never },
         reports_reads,
     }
 }
 
-/// Whether one group seems to have all that the work needs.
+/// Whether a single group seems to own all keys that the command or transaction needs.
 fn fits_one_group(work: Summary<'_>, at: PlanContext<'_>) -> bool {
     if !work.has(Traits::KEYSPACE) {
         // While a commit still holds locks, a script sent to its group would wait for them and then for the next shared
@@ -186,15 +186,15 @@ fn fits_one_group(work: Summary<'_>, at: PlanContext<'_>) -> bool {
 fn plan_shared_commit(work: Summary<'_>, at: PlanContext<'_>, is_local: bool) -> Option<Plan> {
     // A script may use any key, so its keys cannot be locked in advance. Cross-group scripts are ordered by a commit
     // instead.
-    let is_scattered = matches!(at.routing, Routing::Scattered | Routing::Merged { .. });
+    let is_scattered = matches!(at.routing, Routing::MultiGroup | Routing::Merged { .. });
     let needs_commit = !is_local || work.has(Traits::ANY_KEYS) && is_scattered;
     let may_delegate =
         is_local && at.rules.prepares_groups() && !work.has(Traits::KEYLESS | Traits::DEPENDENT);
     let own = if may_delegate { Sharing::ScriptInGroup } else { Sharing::Pipeline };
     let sharing = match at.routing {
-        Routing::Empty | Routing::Scattered if needs_commit && !work.has(Traits::READS) => own,
+        Routing::Empty | Routing::MultiGroup if needs_commit && !work.has(Traits::READS) => own,
         Routing::Merged { .. } if needs_commit => own,
-        Routing::Merged { piggybacked } if piggybacked < PIGGYBACK_COMMANDS_MAX => {
+        Routing::Merged { single_group_tail } if single_group_tail < PIGGYBACK_COMMANDS_MAX => {
             Sharing::Piggybacked
         }
         _ => return None,
@@ -216,11 +216,11 @@ const fn may_share_commit(work: Summary<'_>, at: PlanContext<'_>) -> bool {
         && !at.is_caching
 }
 
-/// Plans work on several slots for a cluster client, or where the operator or the cluster's version rules commits out.
+/// Plans a multi-slot command without two-phase commit: for cluster clients, or if policy or version forbids it.
 fn plan_without_commit(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let is_strict = at.policy.cross_group == CrossGroupPolicy::Refuse;
     if work.has(Traits::KEYSPACE) && !work.has(Traits::TRANSACTION) {
-        // A flush means the same if it is split. `SWAPDB` does not, but is split unless the operator forbids that.
+        // Splitting by slot is harmless for a flush. It is not for `SWAPDB`, which is split unless policy forbids it.
         let is_refused = is_strict && work.has(Traits::INDIVISIBLE) && !at.is_single_group;
         return Plan::exclusive(
             if is_refused { Route::CrossSlot } else { Route::Split },
@@ -228,11 +228,11 @@ fn plan_without_commit(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
         );
     }
     let may_split = !is_strict && !work.has(Traits::INDIVISIBLE);
-    let (route, takes_rounds) = if !at.mode.forwards() || work.has(Traits::ONCE) {
+    let (route, takes_rounds) = if !at.redis_mode.proxies() || work.has(Traits::ONCE) {
         (Route::CrossSlot, false)
     } else if at.view.are_in_one_group(work.slots) {
         let may_fail = at.has_many_groups() || !at.supports_multi_slot;
-        (Route::OneGroup(Call::MultiSlot { may_split: may_split && may_fail }), may_fail)
+        (Route::OneGroup(CallKind::MultiSlot { may_split: may_split && may_fail }), may_fail)
     } else {
         (if may_split { Route::Split } else { Route::CrossSlot }, work.has(Traits::WATCHES))
     };
@@ -243,12 +243,12 @@ fn plan_without_commit(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
 impl PlanContext<'_> {
     #[inline]
     const fn is_atomic(self) -> bool {
-        self.policy.is_atomic(self.mode)
+        self.policy.is_atomic(self.redis_mode)
     }
 
     #[inline]
-    fn order(self) -> Order {
-        self.policy.order(self.mode, self.rules, self.view.map.groups.len())
+    fn pipeline_order(self) -> Order {
+        self.policy.ordering(self.redis_mode, self.rules, self.view.map.groups.len())
     }
 
     #[inline]
@@ -256,10 +256,10 @@ impl PlanContext<'_> {
         self.view.map.groups.len() > 1
     }
 
-    /// Whether the work is too long for one frame once [`ENVELOPE_BYTES`] are added, and so would be sent in chunks.
+    /// Whether the work is too long for one frame once [`CALL_OVERHEAD_MAX`] are added, and so would be sent in chunks.
     #[inline]
     const fn exceeds_frame(self, work: Summary<'_>) -> bool {
-        work.size + ENVELOPE_BYTES > self.call_bytes_max
+        work.size + CALL_OVERHEAD_MAX > self.call_bytes_max
     }
 
     /// Whether groups report which keys the client's scripts have read. Otherwise the declared keys are assumed to be read.

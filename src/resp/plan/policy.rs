@@ -2,11 +2,11 @@
 
 use sunstar_base::Rules;
 
-use crate::node::Mode;
+use crate::node::RedisMode;
 
 /// The settings `cross-group` and `pipeline-order`, as far as the cluster's version allows them.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Policy {
+pub(crate) struct RoutingPolicy {
     /// The setting `cross-group`. The driver sets it, because a node that has just started may not know the version yet.
     pub(crate) cross_group: CrossGroupPolicy,
     /// Whether pipelined commands also keep their order between slots, if cross-group commands are atomic.
@@ -33,16 +33,16 @@ pub(crate) enum Order {
     Slot,
 }
 
-impl Policy {
+impl RoutingPolicy {
     /// Whether work across groups is atomic for the clients of a listener in this `mode`.
     #[inline]
-    pub(crate) const fn is_atomic(self, mode: Mode) -> bool {
-        matches!(self.cross_group, CrossGroupPolicy::Atomic) && mode.forwards()
+    pub(crate) const fn is_atomic(self, mode: RedisMode) -> bool {
+        matches!(self.cross_group, CrossGroupPolicy::Atomic) && mode.proxies()
     }
 
     /// Returns how pipelines are ordered on a listener in this `mode`, given the number of groups.
     #[inline]
-    pub(crate) const fn order(self, mode: Mode, rules: Rules, groups: usize) -> Order {
+    pub(crate) const fn ordering(self, mode: RedisMode, rules: Rules, groups: usize) -> Order {
         if !(self.orders_pipelines && self.is_atomic(mode)) {
             Order::None
         } else if rules.stops_chains() || groups == 1 {

@@ -16,33 +16,33 @@ pub(crate) struct Access {
     /// The slot of the command's keys; `None` if it may use keys of any slots.
     pub(crate) slot: Option<Slot>,
     /// The slot that the command is sent to, if it begins with a single call. Only then can it be chained with others.
-    pub(crate) target: Option<Slot>,
+    pub(crate) call_slot: Option<Slot>,
 }
 
 impl From<AccessMode> for Access {
     fn from(mode: AccessMode) -> Self {
-        Self { mode, slot: None, target: None }
+        Self { mode, slot: None, call_slot: None }
     }
 }
 
 impl AccessMode {
     /// Returns the access of a command that uses only keys of this slot.
-    pub(crate) const fn on(self, slot: Slot) -> Access {
-        Access { mode: self, slot: Some(slot), target: Some(slot) }
+    pub(crate) const fn on_slot(self, slot: Slot) -> Access {
+        Access { mode: self, slot: Some(slot), call_slot: Some(slot) }
     }
 
     /// Returns the access of a command that may use any slot, and is sent to the group of `target`.
     pub(crate) const fn via_slot(self, target: Slot) -> Access {
-        Access { mode: self, slot: None, target: Some(target) }
+        Access { mode: self, slot: None, call_slot: Some(target) }
     }
 }
 
 /// The slots that a connection's commands in flight read and write.
 #[derive(Debug, Default)]
 pub(crate) struct AccessSet {
-    read: AccessedSlots,
-    logged_read: AccessedSlots,
-    written: AccessedSlots,
+    read_slots: AccessedSlots,
+    logged_read_slots: AccessedSlots,
+    written_slots: AccessedSlots,
     /// Whether a command that must run alone is in flight.
     is_exclusive: bool,
 }
@@ -52,15 +52,14 @@ pub(crate) struct AccessSet {
 struct AccessedSlots {
     /// The number of commands.
     count: usize,
-    declared: Vec<Slot>,
-    /// One of the commands may use any slot.
+    known_slots: Vec<Slot>,
     uses_any_slot: bool,
 }
 
 impl AccessSet {
     pub(crate) fn clear(&mut self) {
-        for slots in [&mut self.read, &mut self.logged_read, &mut self.written] {
-            slots.declared.clear();
+        for slots in [&mut self.read_slots, &mut self.logged_read_slots, &mut self.written_slots] {
+            slots.known_slots.clear();
             (slots.count, slots.uses_any_slot) = (0, false);
         }
         self.is_exclusive = false;
@@ -70,29 +69,28 @@ impl AccessSet {
         self.is_exclusive
     }
 
-    /// Returns the number of commands with this access mode.
     pub(crate) const fn count(&self, way: AccessMode) -> usize {
         match way {
-            AccessMode::Read => self.read.count,
-            AccessMode::LoggedRead => self.logged_read.count,
-            AccessMode::Write => self.written.count,
+            AccessMode::Read => self.read_slots.count,
+            AccessMode::LoggedRead => self.logged_read_slots.count,
+            AccessMode::Write => self.written_slots.count,
             AccessMode::Exclusive => 0,
         }
     }
 
     /// Returns the number of commands, not counting an exclusive one.
     pub(crate) const fn len(&self) -> usize {
-        self.reads() + self.written.count
+        self.read_count() + self.written_slots.count
     }
 
     /// Returns the number of reads, logged or not.
-    pub(crate) const fn reads(&self) -> usize {
-        self.read.count + self.logged_read.count
+    pub(crate) const fn read_count(&self) -> usize {
+        self.read_slots.count + self.logged_read_slots.count
     }
 
     /// Whether any command reads `slot`, through the log or not.
     pub(crate) fn is_read(&self, slot: Option<Slot>) -> bool {
-        self.read.overlaps(slot) || self.logged_read.overlaps(slot)
+        self.read_slots.overlaps(slot) || self.logged_read_slots.overlaps(slot)
     }
 
     /// Whether a command with this access conflicts with none of the commands in flight.
@@ -101,27 +99,29 @@ impl AccessSet {
             && match mode {
                 AccessMode::Read if is_planted(PlantedBug::ReadOvertakesWrite) => true,
                 AccessMode::Read => {
-                    !self.written.overlaps(slot) && !self.logged_read.overlaps(slot)
+                    !self.written_slots.overlaps(slot) && !self.logged_read_slots.overlaps(slot)
                 }
                 // A write whose slots are not known in advance may take several steps, so it has no single log position
                 // to order reads by.
-                AccessMode::LoggedRead => !self.read.overlaps(slot) && !self.written.uses_any_slot,
-                AccessMode::Write if slot.is_none() => self.reads() == 0,
-                AccessMode::Write => !self.read.overlaps(slot),
+                AccessMode::LoggedRead => {
+                    !self.read_slots.overlaps(slot) && !self.written_slots.uses_any_slot
+                }
+                AccessMode::Write if slot.is_none() => self.read_count() == 0,
+                AccessMode::Write => !self.read_slots.overlaps(slot),
                 AccessMode::Exclusive => false,
             }
     }
 
     pub(crate) fn add(&mut self, Access { mode, slot, .. }: Access) {
         let slots = match mode {
-            AccessMode::Read => &mut self.read,
-            AccessMode::LoggedRead => &mut self.logged_read,
-            AccessMode::Write => &mut self.written,
+            AccessMode::Read => &mut self.read_slots,
+            AccessMode::LoggedRead => &mut self.logged_read_slots,
+            AccessMode::Write => &mut self.written_slots,
             AccessMode::Exclusive => return self.is_exclusive = true,
         };
         slots.count += 1;
         match slot {
-            Some(slot) => slots.declared.push(slot),
+            Some(slot) => slots.known_slots.push(slot),
             None => slots.uses_any_slot = true,
         }
     }
@@ -130,7 +130,7 @@ impl AccessSet {
 impl AccessedSlots {
     fn overlaps(&self, slot: Option<Slot>) -> bool {
         self.uses_any_slot
-            || slot.map_or(!self.declared.is_empty(), |slot| self.declared.contains(&slot))
+            || slot.map_or(!self.known_slots.is_empty(), |slot| self.known_slots.contains(&slot))
     }
 }
 
@@ -153,17 +153,17 @@ mod tests {
     fn logged_reads_join_only_writes_of_a_named_slot() {
         let slot = Slot::of_key(b"a");
         let mut reached = AccessSet::default();
-        reached.add(AccessMode::LoggedRead.on(slot));
+        reached.add(AccessMode::LoggedRead.on_slot(slot));
         assert!(
-            reached.allows(AccessMode::Write.on(slot))
-                && reached.allows(AccessMode::LoggedRead.on(slot))
+            reached.allows(AccessMode::Write.on_slot(slot))
+                && reached.allows(AccessMode::LoggedRead.on_slot(slot))
         );
-        assert!(!reached.allows(AccessMode::Read.on(slot)), "it could return an older value");
+        assert!(!reached.allows(AccessMode::Read.on_slot(slot)), "it could return an older value");
         assert!(!reached.allows(AccessMode::Write.into()));
-        for first in [AccessMode::Write.into(), AccessMode::Read.on(slot)] {
+        for first in [AccessMode::Write.into(), AccessMode::Read.on_slot(slot)] {
             reached.clear();
             reached.add(first);
-            assert!(!reached.allows(AccessMode::LoggedRead.on(slot)), "{first:?}");
+            assert!(!reached.allows(AccessMode::LoggedRead.on_slot(slot)), "{first:?}");
         }
     }
 
@@ -171,26 +171,29 @@ mod tests {
     fn reads_and_writes_of_one_slot_conflict() {
         let [one, other] = [b"a", b"b"].map(|key| Slot::of_key(key));
         let mut reached = AccessSet::default();
-        reached.add(AccessMode::Write.on(one));
+        reached.add(AccessMode::Write.on_slot(one));
         assert!(
-            !reached.allows(AccessMode::Read.on(one)) && reached.allows(AccessMode::Read.on(other))
+            !reached.allows(AccessMode::Read.on_slot(one))
+                && reached.allows(AccessMode::Read.on_slot(other))
         );
         assert!(
-            reached.allows(AccessMode::Write.on(one)) && reached.allows(AccessMode::Write.into())
+            reached.allows(AccessMode::Write.on_slot(one))
+                && reached.allows(AccessMode::Write.into())
         );
         assert!(!reached.allows(AccessMode::Read.into()), "it may read what is written");
-        reached.add(AccessMode::Read.on(other));
+        reached.add(AccessMode::Read.on_slot(other));
         assert!(
-            !reached.allows(AccessMode::Write.on(other))
+            !reached.allows(AccessMode::Write.on_slot(other))
                 && !reached.allows(AccessMode::Exclusive.into())
         );
         reached.clear();
         reached.add(AccessMode::Read.into());
         assert!(
-            !reached.allows(AccessMode::Write.on(one)) && reached.allows(AccessMode::Read.on(one))
+            !reached.allows(AccessMode::Write.on_slot(one))
+                && reached.allows(AccessMode::Read.on_slot(one))
         );
         reached.clear();
         reached.add(AccessMode::Exclusive.into());
-        assert!(reached.is_exclusive() && !reached.allows(AccessMode::Read.on(one)));
+        assert!(reached.is_exclusive() && !reached.allows(AccessMode::Read.on_slot(one)));
     }
 }

@@ -14,12 +14,11 @@ pub(crate) enum ExecReply {
 }
 
 impl ExecReply {
-    /// A reply in RESP3, as a group would encode it.
-    pub(crate) fn encoded(reply: impl Into<Vec<u8>>) -> Self {
+    pub(crate) fn from_resp3(reply: impl Into<Vec<u8>>) -> Self {
         Self::Reply(reply.into().into())
     }
 
     pub(crate) fn ok() -> Self {
-        Self::encoded("+OK\r\n")
+        Self::from_resp3("+OK\r\n")
     }
 }

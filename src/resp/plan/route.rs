@@ -18,10 +18,10 @@ pub(crate) struct Plan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// No group is needed.
+    /// The gateway executes the command itself, without contacting a group.
     Local,
     /// One call to one group.
-    OneGroup(Call),
+    OneGroup(CallKind),
     /// One call, which waits in its connection's queue until the sequencer can send it in order (`routing/locked`).
     LockedBatch,
     /// Reads of several groups, with a check that they are consistent. [`ReadValidation`] says which check.
@@ -30,16 +30,14 @@ pub(crate) enum Route {
     Commit,
     /// One call for each slot or slot range. Each is atomic, the whole is not.
     Split,
-    /// The command may wait for an element.
-    Wait(WaitAt),
-    /// The client gets the error `CROSSSLOT`.
+    /// A blocking command, which may wait for an element.
+    Wait(WaitSite),
     CrossSlot,
 }
 
-/// The forms of a single call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Call {
-    /// The command as it is, sent to whichever group has its one slot.
+pub(crate) enum CallKind {
+    /// The unmodified command, sent to the group that owns its single slot.
     Plain,
     /// A call on several slots of one group (`ACROSS`). If a slot has just moved, the work is split or fails.
     MultiSlot { may_split: bool },
@@ -59,9 +57,8 @@ pub(crate) enum ReadValidation {
     WaitForLocks,
 }
 
-/// Where a blocking command waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WaitAt {
+pub(crate) enum WaitSite {
     /// The command waits in its keys' group (`blocking`). `may_split`: the gateway takes over if they move to different
     /// groups.
     OneGroup { may_split: bool },
@@ -74,7 +71,7 @@ pub(crate) enum WaitAt {
 pub(crate) enum Sharing {
     Never,
     /// The commit is shared with other clients' work on the same keys.
-    Clients,
+    OtherClients,
     /// The commit is also shared with the client's other pipelined commands, which keep their order in it.
     Pipeline,
     /// Like `Pipeline`, for a script whose declared keys are in one group: that group runs it as its part of the commit.
@@ -89,13 +86,13 @@ pub(crate) enum Routing {
     /// No command is in flight.
     Empty,
     /// No command is in flight, but the last batch spanned several groups, so the next one probably does too.
-    Scattered,
+    MultiGroup,
     /// Each command is sent at once.
     Direct,
     /// The commands are a locked batch: their keys are locked first, to keep their order across groups.
     Locked,
-    /// The commands share cross-group commits. The last `piggybacked` of them each need only one group.
-    Merged { piggybacked: usize },
+    /// The commands share cross-group commits. The last `single_group_tail` of them each need only one group.
+    Merged { single_group_tail: usize },
 }
 
 impl Plan {

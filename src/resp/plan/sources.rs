@@ -10,7 +10,6 @@ use sunstar_base::sources::{self, Name};
 /// The most bytes that a source adds to a call besides its text.
 const SOURCE_OVERHEAD_BYTES: usize = 64;
 
-/// The source of a script or a library.
 #[derive(Debug)]
 pub(crate) struct ScriptSource {
     pub(crate) name: Name,
@@ -64,7 +63,7 @@ impl ScriptSources {
         }
     }
 
-    /// An upper bound on the size in bytes of [`Self::prefix`].
+    /// An upper bound on the size in bytes of [`Self::call_prefix`].
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -75,11 +74,11 @@ impl ScriptSources {
     }
 
     /// Returns the call prefix that includes the sources of all commands.
-    pub(crate) fn prefix(&self) -> Vec<u8> {
+    pub(crate) fn call_prefix(&self) -> Vec<u8> {
         call_prefix_of(self.by_command.values().map(Rc::as_ref))
     }
 
-    /// The sources without repeats, in the order of [`Self::prefix`].
+    /// The sources without repeats, in the order of [`Self::call_prefix`].
     pub(crate) fn distinct(&self) -> Vec<Rc<ScriptSource>> {
         let by_name: BTreeMap<_, _> = self.by_command.values().map(|it| (&it.name, it)).collect();
         by_name.into_values().cloned().collect()

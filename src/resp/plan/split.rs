@@ -13,34 +13,33 @@ use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::elements_of;
 
-use super::outline::{IN_FLIGHT_BYTES_MAX, PART_OVERHEAD, Traits, is_one_slot};
+use super::outline::{IN_FLIGHT_BYTES_MAX, SLOT_CALL_OVERHEAD, Traits, is_one_slot};
 use super::sources::ScriptSources;
 use super::steps::{Step, Steps};
 use super::watch::exec_call;
 use super::work::Work;
-use crate::protocol::{CallResult, Code, Extent, Failure, Refusal, Rope, Shared, UNREADABLE};
+use crate::protocol::{BAD_REPLY, CallResult, Code, Executed, Failure, Refusal, Rope, SharedBytes};
 
 /// The most arguments that precede a command's first one in a call: its scope and its name.
 const PREFIX_ARGUMENTS_MAX: usize = 4;
 
-/// The reply to a transaction whose watched keys have changed.
 pub(crate) const ABORTED: &[u8] = b"_\r\n";
 
 /// A command or transaction that is executed as one call per slot.
 #[derive(Debug, Default)]
 pub(crate) struct SplitCommand {
-    parts: BTreeMap<Slot, SlotCall>,
+    slot_calls: BTreeMap<Slot, SlotCall>,
     /// The partly merged reply to each command.
     replies: Vec<MergedReply>,
     sources: ScriptSources,
-    /// The slots whose calls are not sent yet. The next field is the size of the calls in flight.
-    unsent: VecDeque<Slot>,
+    /// The slots whose calls are not sent yet.
+    unsent_slots: VecDeque<Slot>,
     in_flight_bytes: usize,
     reply_bytes: usize,
     /// The slot of the watched keys, until that slot's call has succeeded.
     watch_slot: Option<Slot>,
     is_transaction: bool,
-    reads: bool,
+    is_read: bool,
     /// Whether any of the per-slot calls was executed.
     has_executed: bool,
     /// The failure of a per-slot call that was not executed, or whose outcome is unknown.
@@ -61,23 +60,24 @@ struct SlotCall {
 #[derive(Debug)]
 enum MergedReply {
     /// Any one of the slots' replies, or the first error.
-    One(Option<Shared>),
+    AnyOne(Option<SharedBytes>),
     Number(i64),
     /// The values of `MGET`, each at the position of its key.
-    Values(Vec<Option<Shared>>),
+    Values(Vec<Option<SharedBytes>>),
 }
 
 impl SplitCommand {
     /// Splits work by slot; `None` only if it is [indivisible](Traits::INDIVISIBLE).
     pub(crate) fn new(work: &Work) -> Option<Self> {
-        let (is_transaction, reads, calls) =
-            (work.has(Traits::TRANSACTION), work.reads(), &work.calls);
-        let (mut slots, watched) = work.slots.split_at(work.slots.len() - work.watched.len());
+        let (is_transaction, is_read, calls) =
+            (work.has_trait(Traits::TRANSACTION), work.is_read(), &work.calls);
+        let (mut slots, watched) = work.slots.split_at(work.slots.len() - work.watched_keys.len());
         let mut split =
-            Self { is_transaction, reads, sources: work.sources.clone(), ..Self::default() };
+            Self { is_transaction, is_read, sources: work.sources.clone(), ..Self::default() };
         if !watched.is_empty() {
-            let part = SlotCall { call: exec_call(&work.watched).into(), ..SlotCall::default() };
-            split.parts.insert(*split.watch_slot.insert(common_slot(watched)?), part);
+            let part =
+                SlotCall { call: exec_call(&work.watched_keys).into(), ..SlotCall::default() };
+            split.slot_calls.insert(*split.watch_slot.insert(common_slot(watched)?), part);
         }
         let mut queued = calls.arguments(0..calls.len());
         for &count in &work.key_counts {
@@ -85,8 +85,9 @@ impl SplitCommand {
             let sum = split.add(calls, call, slots.split_off(..count)?, work.slots[0])?;
             split.replies.push(sum);
         }
-        let others = split.parts.keys().copied().filter(|&slot| Some(slot) != split.watch_slot);
-        split.unsent = split.watch_slot.into_iter().chain(others).collect();
+        let others =
+            split.slot_calls.keys().copied().filter(|&slot| Some(slot) != split.watch_slot);
+        split.unsent_slots = split.watch_slot.into_iter().chain(others).collect();
         Some(split)
     }
 
@@ -99,19 +100,19 @@ impl SplitCommand {
         anywhere: Slot,
     ) -> Option<MergedReply> {
         if let Some(slot) = common_slot(slots).or(slots.is_empty().then_some(anywhere)) {
-            self.add_to_part(slot, calls, [call].into_iter(), Vec::new());
-            return Some(MergedReply::One(None));
+            self.add_slot_call(slot, calls, [call].into_iter(), Vec::new());
+            return Some(MergedReply::AnyOne(None));
         }
         let places: Vec<_> = calls.arguments(call.clone()).collect();
         let first: Vec<_> =
             places.iter().take(PREFIX_ARGUMENTS_MAX + 1).map(|it| calls.get(it.clone())).collect();
         let name = first.len() - unscoped(&first).len();
         let (head, rest) = (call.start..places[name].end, &places[name + 1..]);
-        let (width, sum) = match Command::by_call(first[name])?.id {
+        let (width, sum) = match Command::by_name(first[name])?.id {
             // The last key has no value. Send `MSET` without arguments instead, so that a group returns the arity error.
             Id::MSET if rest.len() % 2 == 1 => return self.add(calls, head, &[], anywhere),
             Id::MSETEX => return self.add_msetex(calls, head, rest, slots),
-            Id::MSET => (2, MergedReply::One(None)),
+            Id::MSET => (2, MergedReply::AnyOne(None)),
             Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, MergedReply::Number(0)),
             Id::MGET => (1, MergedReply::Values(vec![None; slots.len()])),
             _ => return None,
@@ -121,7 +122,7 @@ impl SplitCommand {
         };
         for own in ordered_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
             let ranges = [head.clone()].into_iter().chain(own.iter().map(words_of));
-            self.add_to_part(slots[own[0]], calls, ranges, own.to_vec());
+            self.add_slot_call(slots[own[0]], calls, ranges, own.to_vec());
         }
         Some(sum)
     }
@@ -147,20 +148,20 @@ impl SplitCommand {
                 );
             }
             call.append_range(calls, tail.clone());
-            self.add_to_part(slots[own[0]], &call, iter::once(0..call.len()), own.to_vec());
+            self.add_slot_call(slots[own[0]], &call, iter::once(0..call.len()), own.to_vec());
         }
-        Some(MergedReply::One(None))
+        Some(MergedReply::AnyOne(None))
     }
 
     /// Adds to a slot's part the call that consists of these `ranges` of `calls`.
-    fn add_to_part(
+    fn add_slot_call(
         &mut self,
         slot: Slot,
         calls: &Rope,
         ranges: impl Iterator<Item = Range<usize>> + Clone,
         positions: Vec<usize>,
     ) {
-        let part = self.parts.entry(slot).or_default();
+        let part = self.slot_calls.entry(slot).or_default();
         part.commands.push((self.replies.len(), positions));
         if self.is_transaction {
             if part.call.is_empty() {
@@ -173,26 +174,26 @@ impl SplitCommand {
 
     /// Takes out the calls of all parts, for a caller that sends them itself.
     pub(crate) fn take_calls(&mut self) -> impl Iterator<Item = (Slot, Rope)> {
-        self.unsent.clear();
-        self.parts.iter_mut().map(|(&slot, part)| (slot, mem::take(&mut part.call)))
+        self.unsent_slots.clear();
+        self.slot_calls.iter_mut().map(|(&slot, part)| (slot, mem::take(&mut part.call)))
     }
 
     /// Sends the call with the watched keys alone, or else as many per-slot calls as the in-flight limit allows.
     pub(crate) fn send_next(&mut self, is_paced: bool, steps: &mut Steps<'_>) {
         while (!is_paced || self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)
             && let Some(slot) =
-                self.unsent.pop_front_if(|slot| self.watch_slot.is_none_or(|it| it == *slot))
+                self.unsent_slots.pop_front_if(|slot| self.watch_slot.is_none_or(|it| it == *slot))
         {
-            let part = self.parts.get_mut(&slot).expect("each slot has its part");
+            let part = self.slot_calls.get_mut(&slot).expect("each slot has its part");
             let head =
                 self.sources.call_prefix_for(part.commands.iter().map(|&(command, _)| command));
             if !head.is_empty() {
                 let call = mem::replace(&mut part.call, head.into());
                 part.call.append(&call);
             }
-            part.size = part.call.len() + PART_OVERHEAD;
+            part.size = part.call.len() + SLOT_CALL_OVERHEAD;
             self.in_flight_bytes += part.size;
-            steps.send(Step { slot, tag: 0 }, mem::take(&mut part.call), self.reads);
+            steps.send(Step { slot, tag: 0 }, mem::take(&mut part.call), self.is_read);
         }
     }
 
@@ -208,7 +209,7 @@ impl SplitCommand {
         {
             return Some(outcome);
         }
-        let part = self.parts.remove(&step.slot).expect("it was sent");
+        let part = self.slot_calls.remove(&step.slot).expect("it was sent");
         self.in_flight_bytes -= part.size;
         match outcome.and_then(|reply| self.add_replies(&part, &reply, steps)) {
             // An unknown outcome replaces a rejection, because the client must learn that something may have run.
@@ -216,7 +217,7 @@ impl SplitCommand {
                 self.error = Some(error);
                 // Send no more parts: the reply is an error in any case, and each further batch could wait for a full
                 // timeout.
-                self.unsent.clear();
+                self.unsent_slots.clear();
             }
             _ => {}
         }
@@ -226,26 +227,26 @@ impl SplitCommand {
     fn add_replies(
         &mut self,
         part: &SlotCall,
-        reply: &Shared,
+        reply: &SharedBytes,
         steps: &Steps<'_>,
     ) -> Result<(), Failure> {
         self.reply_bytes += reply.len();
-        if self.reads && steps.free_budget == 0 && self.reply_bytes > IN_FLIGHT_BYTES_MAX {
+        if self.is_read && steps.free_budget == 0 && self.reply_bytes > IN_FLIGHT_BYTES_MAX {
             return Err(Refusal::OverBudget.into());
         }
         let replies = if self.is_transaction { elements_of(reply) } else { Some(vec![&reply[..]]) };
-        for ((command, positions), own) in part.commands.iter().zip(replies.ok_or(UNREADABLE)?) {
-            self.replies[*command].add(positions, reply.share(own));
+        for ((command, positions), own) in part.commands.iter().zip(replies.ok_or(BAD_REPLY)?) {
+            self.replies[*command].add(positions, reply.slice_ref(own));
         }
         self.has_executed = true;
         Ok(())
     }
 
     /// The reply to each command, once every part has its outcome.
-    pub(crate) fn join(self) -> Result<Vec<Rope>, Failure> {
+    pub(crate) fn into_replies(self) -> Result<Vec<Rope>, Failure> {
         match self.error {
-            Some(error) if self.has_executed && !self.reads => {
-                Err(Failure::partial(Extent::SomeKeys, error))
+            Some(error) if self.has_executed && !self.is_read => {
+                Err(Failure::partly_executed(Executed::SomeKeys, error))
             }
             Some(error) => Err(error),
             None => Ok(self.replies.into_iter().map(MergedReply::into_reply).collect()),
@@ -254,22 +255,22 @@ impl SplitCommand {
 }
 
 impl MergedReply {
-    fn add(&mut self, positions: &[usize], reply: Shared) {
+    fn add(&mut self, positions: &[usize], reply: SharedBytes) {
         match (&mut *self, reply.trim_ascii_end()) {
-            (Self::One(Some(error)), _) if error.starts_with(b"-") => {}
+            (Self::AnyOne(Some(error)), _) if error.starts_with(b"-") => {}
             (Self::Number(sum), [b':', digits @ ..]) => *sum += decimal::read(digits).unwrap_or(0),
             (Self::Values(all), _) if let Some(values) = elements_of(&reply) => {
                 for (&at, value) in positions.iter().zip(values) {
-                    all[at] = Some(reply.share(value));
+                    all[at] = Some(reply.slice_ref(value));
                 }
             }
-            _ => *self = Self::One(Some(reply)),
+            _ => *self = Self::AnyOne(Some(reply)),
         }
     }
 
     fn into_reply(self) -> Rope {
         match self {
-            Self::One(reply) => reply.map(Rope::from).unwrap_or_default(),
+            Self::AnyOne(reply) => reply.map(Rope::from).unwrap_or_default(),
             Self::Number(number) => format!(":{number}\r\n").into_bytes().into(),
             Self::Values(values) => {
                 let mut array = Rope::from(format!("*{}\r\n", values.len()).into_bytes());

@@ -8,8 +8,8 @@ use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
 use sunstar_txn::coordinator::Method;
 
 use super::sources::{ScriptSource, ScriptSources};
-use crate::node::{Mode, Outages, View};
-use crate::protocol::{CallResult, Refusal, Rope, Shared};
+use crate::node::{Outages, RedisMode, View};
+use crate::protocol::{CallResult, Refusal, Rope, SharedBytes};
 
 /// The maximum bytes of replies that one command collects while the memory budget is exhausted.
 const OVER_BUDGET_BYTES_MAX: usize = 4 << 20;
@@ -30,7 +30,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) now: Time,
     pub(crate) wall_time: WallTime,
     /// The listener's mode, which decides which slots a command on the whole keyspace covers.
-    pub(crate) mode: Mode,
+    pub(crate) redis_mode: RedisMode,
     /// The database that `read` and `write` use; at first the connection's.
     pub(crate) database: u8,
     /// The bytes left in the memory budget. At 0, no more long replies may be collected.
@@ -41,7 +41,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) has_later_command: bool,
     /// No later command of the connection may begin before this one ends.
     pub(crate) is_exclusive: bool,
-    pub(crate) rules: Rules,
+    pub(crate) version_rules: Rules,
     /// The longest call that fits a frame. A longer one is sent in chunks, and so runs in the log even if it only reads.
     pub(crate) call_bytes_max: usize,
     /// How many earlier steps of the command have no outcome yet.
@@ -55,7 +55,7 @@ pub(crate) struct Steps<'a> {
 pub(crate) struct Request {
     pub(crate) step: Step,
     pub(crate) call: Rope,
-    pub(crate) reads: bool,
+    pub(crate) is_read: bool,
     /// The script sources that the call refers to only by hash.
     pub(crate) sources: Vec<Rc<ScriptSource>>,
     /// The delay before the call is sent. An empty call is only a timer, which ends after this delay.
@@ -71,14 +71,14 @@ pub(crate) struct MergeInfo {
     pub(crate) sources: ScriptSources,
     pub(crate) method: Method,
     /// Whether the work uses `WATCH` or `ONCE`. It then cannot share a trial run at the gateway, which copies only keys.
-    pub(crate) has_records: bool,
+    pub(crate) is_guarded: bool,
     pub(crate) primary: Option<Slot>,
     pub(crate) is_pipelined: bool,
 }
 
 impl Steps<'_> {
     /// Adds a reply's size to `collected`. Fails if the total is large and the memory budget is exhausted.
-    pub(crate) fn account_reply(&self, reply: Shared, collected: &mut usize) -> CallResult {
+    pub(crate) fn account_reply(&self, reply: SharedBytes, collected: &mut usize) -> CallResult {
         *collected += reply.len();
         if self.free_budget == 0 && *collected > OVER_BUDGET_BYTES_MAX {
             Err(Refusal::OverBudget.into())
@@ -108,18 +108,24 @@ impl Steps<'_> {
         self.send_after(Micros(0), step, call.into(), reads);
     }
 
-    /// Queues a call that is sent after `delay`.
-    pub(crate) fn send_after(&mut self, delay: Micros, step: Step, call: Rope, reads: bool) {
-        self.requests.push(Request { step, call, reads, sources: Vec::new(), delay, merge: None });
+    pub(crate) fn send_after(&mut self, delay: Micros, step: Step, call: Rope, is_read: bool) {
+        self.requests.push(Request {
+            step,
+            call,
+            is_read,
+            sources: Vec::new(),
+            delay,
+            merge: None,
+        });
     }
 
     /// Queues a whole transaction across groups, which may share its commit with others on the same keys.
-    pub(crate) fn merge(&mut self, call: Rope, merge: MergeInfo) {
+    pub(crate) fn queue_mergeable(&mut self, call: Rope, merge: MergeInfo) {
         let (step, merge) = (Step { slot: merge.slots[0], tag: 0 }, Some(Box::new(merge)));
         self.requests.push(Request {
             step,
             call,
-            reads: false,
+            is_read: false,
             sources: Vec::new(),
             delay: Micros(0),
             merge,
@@ -142,7 +148,7 @@ impl Steps<'_> {
     pub(crate) fn first_served_slot(&self, from: u16) -> Option<Slot> {
         let view = self.view;
         let is_served = |slot: &Slot| {
-            self.mode.forwards() || view.primary(view.group_of(*slot)) == Some(view.node)
+            self.redis_mode.proxies() || view.primary(view.group_of(*slot)) == Some(view.node)
         };
         (from..).map_while(Slot::new).find(is_served)
     }

@@ -10,11 +10,11 @@ use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_wire::resp::RequestParser;
 
 use super::*;
-use crate::node::{Mode, Outages, View};
-use crate::protocol::{Args, LIMITS, Rope, keys};
+use crate::node::{Outages, RedisMode, View};
+use crate::protocol::{Args, IN_PLACE_LIMITS, Rope, keys};
 
 /// The commands to plan. The keys `a`, `b` and `c` are in three groups; `d` is in another slot of the group of `a`.
-const ROWS: &[(&str, &str, Traits)] = &[
+const COMMAND_CASES: &[(&str, &str, Traits)] = &[
     ("", "SET a 1", Traits::empty()),
     ("", "GET a", Traits::empty()),
     ("", "BITPOS a 1", Traits::empty()),
@@ -46,27 +46,28 @@ const ROWS: &[(&str, &str, Traits)] = &[
     ("", "SWAPDB 0 1", Traits::empty()),
 ];
 
-type Column = (&'static str, u32, fn(&mut PlanContext<'_>));
+type ContextCase = (&'static str, u32, fn(&mut PlanContext<'_>));
 
-const COLUMNS: [Column; 9] = [
+const CONTEXT_CASES: [ContextCase; 9] = [
     ("One group", 1, |_| {}),
     ("Three groups", 3, |_| {}),
-    ("… in a scattered pipeline", 3, |at| at.routing = Routing::Scattered),
-    ("… behind a commit", 3, |at| at.routing = Routing::Merged { piggybacked: 0 }),
+    ("… in a scattered pipeline", 3, |at| at.routing = Routing::MultiGroup),
+    ("… behind a commit", 3, |at| at.routing = Routing::Merged { single_group_tail: 0 }),
     ("… for a caching client", 3, |at| (at.is_caching, at.wants_read_keys) = (true, true)),
     ("… at version 4", 3, |at| at.rules = ClusterVersion::FOURTH.rules()),
     ("`split`", 3, |at| at.policy.cross_group = CrossGroupPolicy::Split),
     ("`refuse`", 3, |at| at.policy.cross_group = CrossGroupPolicy::Refuse),
-    ("Cluster listener", 3, |at| at.mode = Mode::Cluster),
+    ("Cluster listener", 3, |at| at.redis_mode = RedisMode::Cluster),
 ];
 
 #[test]
 fn each_kind_of_work_has_its_route() {
-    let names = COLUMNS.map(|(name, ..)| name).join(" | ");
-    let mut table = format!("| Work | {names} |\n{}|\n", "|---".repeat(COLUMNS.len() + 1));
-    for &(remark, line, traits) in ROWS {
-        let work = work_of(line, traits);
-        let cells = COLUMNS.map(|column| describe_plan(plan_in(column, work.summary())));
+    let names = CONTEXT_CASES.map(|(name, ..)| name).join(" | ");
+    let mut table = format!("| Work | {names} |\n{}|\n", "|---".repeat(CONTEXT_CASES.len() + 1));
+    for &(remark, line, traits) in COMMAND_CASES {
+        let work = parse_work(line, traits);
+        let cells =
+            CONTEXT_CASES.map(|column| describe_plan(plan_in_context(column, work.summary())));
         writeln!(table, "| `{line}`{remark} | {} |", cells.join(" | ")).expect("a string");
     }
     table.push_str(
@@ -77,9 +78,11 @@ fn each_kind_of_work_has_its_route() {
 
 #[test]
 fn oversized_work_is_exclusive_on_every_route() {
-    for (&(_, line, traits), column) in ROWS.iter().flat_map(|row| COLUMNS.map(|it| (row, it))) {
-        let work = work_of(line, traits);
-        let plan = plan_in(column, Summary { size: 2 << 20, ..work.summary() });
+    for (&(_, line, traits), column) in
+        COMMAND_CASES.iter().flat_map(|row| CONTEXT_CASES.map(|it| (row, it)))
+    {
+        let work = parse_work(line, traits);
+        let plan = plan_in_context(column, Summary { size: 2 << 20, ..work.summary() });
         assert!(plan.is_exclusive || work.summary().has(Traits::WALKS), "{line}: {plan:?}");
     }
 }
@@ -90,25 +93,25 @@ fn only_an_old_cluster_runs_a_script_at_the_primary_slot() {
     use sunstar_txn::coordinator::Method;
 
     for form in [Traits::empty(), Traits::TRANSACTION, Traits::ONCE] {
-        let script = work_of("EVAL script 2 a b", Traits::ANY_KEYS | form);
+        let script = parse_work("EVAL script 2 a b", Traits::ANY_KEYS | form);
         assert_eq!(script.commit_method(ClusterVersion::NEWEST.rules()), Method::Rehearsed);
         assert_eq!(script.commit_method(ClusterVersion::FOURTH.rules()), Method::Tried);
     }
 }
 
-fn work_of(line: &str, traits: Traits) -> Work {
+fn parse_work(line: &str, traits: Traits) -> Work {
     let (mut parser, line) = (RequestParser::default(), format!("{line}\r\n"));
-    parser.step(line.as_bytes(), &LIMITS).expect("a command");
+    parser.step(line.as_bytes(), &IN_PLACE_LIMITS).expect("a command");
     let args = Args::new(&parser, line.as_bytes());
     let command = Command::named(args.at(0)).expect("a known one");
-    let mut slots: Vec<_> = keys::of(command, args).map(Slot::of_key).collect();
+    let mut slots: Vec<_> = keys::find(command, args).map(Slot::of_key).collect();
     let traits =
         traits | Traits::from_command(command, args) | Traits::from_slots(command, args, &slots);
     slots.extend(slots.is_empty().then(Slot::default));
-    Work::command(Rope::default(), slots, traits)
+    Work::single(Rope::default(), slots, traits)
 }
 
-fn plan_in((_, groups, change): Column, work: Summary<'_>) -> Plan {
+fn plan_in_context((_, groups, change): ContextCase, work: Summary<'_>) -> Plan {
     let (client_address, peer_address, leaders, nodes, stats) = Default::default();
     let node = NodeInfo { id: NodeId(1), client_address, peer_address };
     let map = Rc::new(ShardMap::initial(vec![node], groups).expect("a map"));
@@ -119,8 +122,8 @@ fn plan_in((_, groups, change): Column, work: Summary<'_>) -> Plan {
         is_single_group: view.is_single_group(),
         outages: &outages,
         rules: ClusterVersion::NEWEST.rules(),
-        policy: Policy { cross_group: CrossGroupPolicy::Atomic, orders_pipelines: true },
-        mode: Mode::Plain,
+        policy: RoutingPolicy { cross_group: CrossGroupPolicy::Atomic, orders_pipelines: true },
+        redis_mode: RedisMode::Plain,
         call_bytes_max: 1 << 20,
         routing: Routing::Empty,
         is_caching: false,
@@ -129,16 +132,16 @@ fn plan_in((_, groups, change): Column, work: Summary<'_>) -> Plan {
         is_releasing_locks: false,
     };
     change(&mut at);
-    plan(work, at)
+    plan_work(work, at)
 }
 
 fn describe_plan(plan: Plan) -> String {
     let route = match plan.route {
         Route::CrossSlot => return "`CROSSSLOT`".to_owned(),
         Route::Local => "local",
-        Route::OneGroup(Call::Plain) => "plain call",
-        Route::OneGroup(Call::MultiSlot { .. }) => "call across",
-        Route::OneGroup(Call::Tentative { .. }) => "tentative call",
+        Route::OneGroup(CallKind::Plain) => "plain call",
+        Route::OneGroup(CallKind::MultiSlot { .. }) => "call across",
+        Route::OneGroup(CallKind::Tentative { .. }) => "tentative call",
         Route::LockedBatch => "locked batch",
         Route::ValidatedRead(ReadValidation::KeysUnchanged) => "stamped read",
         Route::ValidatedRead(ReadValidation::KeySetUnchanged) => "census",
@@ -148,8 +151,8 @@ fn describe_plan(plan: Plan) -> String {
         Route::Commit if plan.sharing == Sharing::Pipeline => "commit with its burst",
         Route::Commit => "commit",
         Route::Split => "split",
-        Route::Wait(WaitAt::OneGroup { .. }) => "waits in its group",
-        Route::Wait(WaitAt::Gateway) => "waits at the gateway",
+        Route::Wait(WaitSite::OneGroup { .. }) => "waits in its group",
+        Route::Wait(WaitSite::Gateway) => "waits at the gateway",
     };
     format!("{route}{}", if plan.is_exclusive { " !" } else { "" })
 }

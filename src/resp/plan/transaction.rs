@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Commands without keys cannot be part of that call: they are executed here, one after another, each answered in
-//! its place (`Exec`). Those queued before the first one with a key come before the call, all others behind it. If
+//! its place (`ExecProgress`). Those queued before the first one with a key come before the call, all others behind it. If
 //! keys are watched or a message is published, the call comes first of all: it decides whether anything happens.
 //!
 //! ```text
@@ -32,12 +32,12 @@ use crate::protocol::{Args, Failure, Rope};
 
 /// A connection's state of `WATCH`, `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
-pub(crate) struct Multi {
+pub(crate) struct MultiState {
     pub(crate) watched: Watchlist,
     /// The commands that were queued since `MULTI`.
     pub(crate) queued: Option<Box<Transaction>>,
     /// The rest of a transaction that is being executed and answered piece by piece.
-    pub(crate) exec: Option<Box<Exec>>,
+    pub(crate) exec: Option<Box<ExecProgress>>,
     /// The current command comes from the transaction that `EXEC` is executing.
     pub(crate) is_in_exec: bool,
 }
@@ -46,11 +46,11 @@ pub(crate) struct Multi {
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     /// The queued commands that groups execute.
-    pub(crate) work: Work,
+    pub(crate) keyed_work: Work,
     /// The current database, after the `SELECT`s that are queued so far.
     pub(crate) database: u8,
     /// The number of queued commands, with or without keys.
-    pub(crate) count: usize,
+    pub(crate) command_count: usize,
     /// The commands without keys, each with its position in the transaction.
     pub(crate) keyless: VecDeque<(usize, Vec<u8>)>,
     /// The commands in `work` that only read the whole keyspace, such as `DBSIZE`, in the same form as `keyless`.
@@ -58,47 +58,46 @@ pub(crate) struct Transaction {
     /// The size in bytes of `keyless` and `keyspace_reads` together.
     pub(crate) keyless_bytes: usize,
     /// The size in bytes of the queued long commands, whose buffers already count against the budget.
-    pub(crate) shared_bytes: usize,
+    pub(crate) long_command_bytes: usize,
     /// The commands that groups execute, for statistics.
     pub(crate) command_ids: Vec<Id>,
     /// A queued command may write.
-    pub(crate) writes: bool,
+    pub(crate) may_write: bool,
     /// A queued command publishes a message, which must follow the writes and depends on their success.
-    pub(crate) publishes: bool,
+    pub(crate) has_publish: bool,
     /// A command was rejected while it was queued, so `EXEC` will answer `EXECABORT`.
     pub(crate) is_aborted: bool,
 }
 
 impl Transaction {
-    /// How many commands are queued.
     pub(crate) const fn len(&self) -> usize {
-        self.count
+        self.command_count
     }
 
     /// The arguments of each queued command that has keys.
     pub(crate) fn calls(&self) -> impl Iterator<Item = Vec<&[u8]>> {
-        let calls = &self.work.calls;
+        let calls = &self.keyed_work.calls;
         let arguments = move |call| calls.arguments(call).map(|place| calls.get(place)).collect();
         calls.arguments(0..calls.len()).map(arguments)
     }
 
     pub(crate) fn size(&self) -> usize {
-        self.work.calls.len() + self.work.sources.bytes() + self.keyless_bytes
+        self.keyed_work.calls.len() + self.keyed_work.sources.bytes() + self.keyless_bytes
     }
 
     /// Whether the transaction may write or publish.
     pub(crate) const fn writes(&self) -> bool {
-        self.writes || self.publishes
+        self.may_write || self.has_publish
     }
 
     /// Marks the transaction as aborted, and frees its queued commands.
     pub(crate) fn abort(&mut self) {
-        *self = Self { count: self.count, is_aborted: true, ..Self::default() };
+        *self = Self { command_count: self.command_count, is_aborted: true, ..Self::default() };
     }
 
     /// Adds the source of the script whose call is added next.
     pub(crate) fn add_source(&mut self, source: Rc<ScriptSource>) {
-        self.work.sources.add(self.work.key_counts.len(), source);
+        self.keyed_work.sources.add(self.keyed_work.key_counts.len(), source);
     }
 
     /// Queues a call made of `head` and `args`. `called` and `all` are the original command and its arguments.
@@ -111,26 +110,26 @@ impl Transaction {
         slots: impl Iterator<Item = Slot>,
     ) {
         self.command_ids.push(called.id);
-        let before = self.work.slots.len();
-        self.work.slots.extend(slots);
-        self.work.key_counts.push(self.work.slots.len() - before);
-        self.work.traits |= Traits::from_slots(called, all, &self.work.slots[before..])
+        let before = self.keyed_work.slots.len();
+        self.keyed_work.slots.extend(slots);
+        self.keyed_work.key_counts.push(self.keyed_work.slots.len() - before);
+        self.keyed_work.traits |= Traits::from_slots(called, all, &self.keyed_work.slots[before..])
             | Traits::ANY_KEYS.only_if(called.runs_script())
             | Traits::from_command(called, all) & Traits::ANY_KEYS
             | Traits::KEYSPACE.only_if(called.has(Flags::KEYSPACE));
-        self.work.calls.push_length(head.len() + args.size());
-        self.work.calls.tail().extend_from_slice(head);
-        args.append_to(&mut self.work.calls);
-        self.shared_bytes += if args.is_long() { args.size() } else { 0 };
+        self.keyed_work.calls.push_length(head.len() + args.size());
+        self.keyed_work.calls.tail().extend_from_slice(head);
+        args.append_to(&mut self.keyed_work.calls);
+        self.long_command_bytes += if args.is_long() { args.size() } else { 0 };
     }
 
-    /// Completes the work for `EXEC`, which may have to wait and then calls this again. Calls without any key go to `any_slot`.
-    pub(crate) fn seal(&mut self, watched: &[WatchedKey], any_slot: impl FnOnce() -> Slot) {
+    /// Finalizes the queued commands for `EXEC`; safe to repeat if `EXEC` waits. Without keys they go to `any_slot`.
+    pub(crate) fn prepare_exec(&mut self, watched: &[WatchedKey], any_slot: impl FnOnce() -> Slot) {
         self.detach_keyspace_reads();
-        let work = &mut self.work;
+        let work = &mut self.keyed_work;
         work.slots.truncate(work.key_counts.iter().sum());
         work.slots.extend(watched.iter().map(|it| Slot::of_key(&it.key)));
-        work.watched = watched.to_vec();
+        work.watched_keys = watched.to_vec();
         work.traits |= Traits::TRANSACTION | Traits::DIRECT.only_if(!self.keyless.is_empty());
         if work.slots.is_empty() && !work.calls.is_empty() {
             work.traits |= Traits::KEYLESS;
@@ -142,30 +141,35 @@ impl Transaction {
     /// `DBSIZE` of a monitoring tool then locks no slot, and needs no disk.
     fn detach_keyspace_reads(&mut self) {
         if !self.keyspace_reads.is_empty()
-            && self.keyspace_reads.len() == self.work.key_counts.len()
+            && self.keyspace_reads.len() == self.keyed_work.key_counts.len()
         {
-            (self.work, self.command_ids) = Default::default();
+            (self.keyed_work, self.command_ids) = Default::default();
             self.keyless.extend(self.keyspace_reads.drain(..));
             self.keyless.make_contiguous().sort_by_key(|(place, _)| *place);
         }
     }
 
-    pub(crate) fn into_exec(self, calls: ExecCall, may_abort: bool) -> Exec {
-        Exec { count: self.count, answered: 0, keyless: self.keyless, calls, may_abort }
+    pub(crate) fn into_exec(self, keyed_call: ExecCall, may_abort: bool) -> ExecProgress {
+        ExecProgress {
+            command_count: self.command_count,
+            answered_count: 0,
+            keyless_commands: self.keyless,
+            keyed_call,
+            may_abort,
+        }
     }
 }
 
 /// The rest of a transaction that is answered piece by piece, because some of its commands run at the gateway.
 #[derive(Debug)]
-pub(crate) struct Exec {
-    /// The number of commands in the transaction.
-    pub(crate) count: usize,
-    pub(crate) answered: usize,
+pub(crate) struct ExecProgress {
+    pub(crate) command_count: usize,
+    pub(crate) answered_count: usize,
     /// The remaining commands without keys, each with its position in the transaction.
-    pub(crate) keyless: VecDeque<(usize, Vec<u8>)>,
+    pub(crate) keyless_commands: VecDeque<(usize, Vec<u8>)>,
     /// The one call that holds the commands with keys.
-    pub(crate) calls: ExecCall,
-    /// The head of the reply is not sent yet, because the call may still abort the transaction.
+    pub(crate) keyed_call: ExecCall,
+    /// Whether the group may still abort the transaction, so that the array header of the reply is not sent yet.
     pub(crate) may_abort: bool,
 }
 

@@ -13,12 +13,11 @@ pub(crate) const WATCHED_BYTES_MAX: usize = 64 << 20;
 /// The bytes that each watched key takes besides its name: its version token, and the lengths of both.
 const KEY_OVERHEAD: usize = 48;
 
-/// The beginning of a transaction's call. Its commands follow, each as an argument.
+/// Encodes the header of a transaction's call, with the watched keys. Each command follows as one argument.
 pub(super) fn exec_call(watched: &[WatchedKey]) -> Vec<u8> {
     exec_head(watched.iter().map(|it| [&it.key[..], &it.version]))
 }
 
-/// A key that a client watches.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchedKey {
     pub(crate) database: u8,
@@ -27,7 +26,6 @@ pub(crate) struct WatchedKey {
     pub(crate) version: Vec<u8>,
 }
 
-/// All keys that a client watches.
 #[derive(Debug, Default)]
 pub(crate) struct Watchlist {
     keys: Vec<WatchedKey>,
@@ -35,7 +33,7 @@ pub(crate) struct Watchlist {
     index: BTreeSet<(u8, Vec<u8>)>,
     /// The size of the keys with their version tokens, which [`WATCHED_BYTES_MAX`] limits.
     pub(crate) bytes: usize,
-    charge: MemoryCharge,
+    memory_charge: MemoryCharge,
 }
 
 impl Watchlist {
@@ -55,8 +53,8 @@ impl Watchlist {
     }
 
     /// Charges the budget for the keys, which are stored twice, and for `more` bytes of keys that are about to be added.
-    pub(crate) fn charge(&mut self, more: usize, budget: &MemoryBudget) {
-        self.charge = budget.charge(2 * (self.bytes + more));
+    pub(crate) fn charge_memory(&mut self, more: usize, budget: &MemoryBudget) {
+        self.memory_charge = budget.charge(2 * (self.bytes + more));
     }
 
     pub(crate) fn clear(&mut self) {

@@ -7,17 +7,17 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_wire::resp::{Limits, RequestParser};
 
 use super::fields::encode_request;
-use super::rope::{Rope, Shared};
+use super::rope::{Rope, SharedBytes};
 
 /// The limits of a command that is parsed in place. One with a longer argument gets a buffer of its own.
-pub(crate) const LIMITS: Limits =
+pub(crate) const IN_PLACE_LIMITS: Limits =
     Limits { argument_max: VALUE_MAX, arguments_max: i32::MAX as usize };
 
 /// The maximum bytes of a long call that the client core accepts outside the call's main buffer.
 pub(crate) const ENVELOPE_BYTES_MAX: usize = 512 << 10;
 
 /// The position of the inner command's name among the arguments of `ONCE`.
-pub(crate) const INNER_INDEX: usize = 4;
+pub(crate) const ONCE_INNER_INDEX: usize = 4;
 
 /// The arguments of a command, its name being the first.
 #[derive(Clone, Copy)]
@@ -25,18 +25,17 @@ pub(crate) struct Args<'a> {
     ranges: &'a [Range<usize>],
     bytes: &'a [u8],
     /// The shared buffer of `bytes`, if the command is long. Each argument then follows its length, as in a call.
-    buffer: Option<&'a Shared>,
+    buffer: Option<&'a SharedBytes>,
 }
 
 impl<'a> Args<'a> {
-    /// The arguments that `parser` has found in `bytes`.
     pub(crate) fn new(parser: &'a RequestParser, bytes: &'a [u8]) -> Self {
         let (ranges, bytes) = parser.ranges(bytes);
         Self { ranges, bytes, buffer: None }
     }
 
     /// The arguments of a long command, at these `ranges` of its buffer.
-    pub(crate) fn from_long_command(ranges: &'a [Range<usize>], buffer: &'a Shared) -> Self {
+    pub(crate) fn from_long_command(ranges: &'a [Range<usize>], buffer: &'a SharedBytes) -> Self {
         Self { ranges, bytes: buffer, buffer: Some(buffer) }
     }
 
@@ -65,7 +64,7 @@ impl<'a> Args<'a> {
     }
 
     /// Returns the argument at `position` as a reference-counted slice; `None` unless the command is long.
-    pub(crate) fn shared(self, position: usize) -> Option<Shared> {
+    pub(crate) fn shared_slice(self, position: usize) -> Option<SharedBytes> {
         Some(self.buffer?.slice(self.ranges[position].clone()))
     }
 
@@ -78,7 +77,6 @@ impl<'a> Args<'a> {
         self.get(position).is_some_and(|own| own.eq_ignore_ascii_case(word.as_bytes()))
     }
 
-    /// The arguments from `position` on.
     pub(crate) fn iter_from(self, position: usize) -> impl Iterator<Item = &'a [u8]> + Clone {
         self.ranges.iter().skip(position).map(move |place| &self.bytes[place.clone()])
     }

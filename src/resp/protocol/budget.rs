@@ -15,7 +15,7 @@ pub(crate) struct MemoryBudget {
     pub(crate) limit: usize,
     /// The bytes that the other cores held when the driver last looked.
     pub(crate) used_by_other_cores: usize,
-    /// `admits` has refused something since this flag was last cleared.
+    /// Whether `can_fit` has returned false since this flag was last cleared.
     pub(crate) has_refused: Cell<bool>,
 }
 
@@ -27,7 +27,6 @@ pub(crate) struct MemoryCharge {
 }
 
 impl MemoryBudget {
-    /// The budget of a node whose `--memory` is `memory` bytes.
     pub(crate) fn new(memory: u64) -> Self {
         let limit = usize::try_from((memory / 2).max(BUDGET_MIN)).unwrap_or(usize::MAX);
         Self { used: Rc::default(), limit, used_by_other_cores: 0, has_refused: Cell::new(false) }
@@ -37,14 +36,13 @@ impl MemoryBudget {
         self.used.get()
     }
 
-    /// How many bytes of the budget are left.
-    pub(crate) fn available(&self) -> usize {
+    pub(crate) fn available_bytes(&self) -> usize {
         self.limit.saturating_sub(self.used() + self.used_by_other_cores)
     }
 
     /// Whether `bytes` more fit the budget. If not, idle clients that hold some of it are closed soon.
-    pub(crate) fn admits(&self, bytes: usize) -> bool {
-        let fits = bytes <= self.available();
+    pub(crate) fn can_fit(&self, bytes: usize) -> bool {
+        let fits = bytes <= self.available_bytes();
         self.has_refused.set(self.has_refused.get() || !fits);
         fits
     }

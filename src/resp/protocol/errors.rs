@@ -7,7 +7,7 @@ use super::args::Args;
 /// The most bytes of an unknown command's name, and of its arguments, that its error repeats.
 pub(crate) const ECHOED_BYTES_MAX: usize = 128;
 
-pub(crate) const SYNTAX: &str = "ERR syntax error";
+pub(crate) const SYNTAX_ERROR: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
 /// The error for a command that timed out waiting for a majority, and did not run.
@@ -15,14 +15,14 @@ pub(crate) const NO_MAJORITY: &str =
     "LOADING this node reaches no majority: connect to another node, or try again later";
 
 /// The error during a shutdown. It begins with `LOADING`, which client libraries treat as retryable.
-pub(crate) const STOPPING: &str =
+pub(crate) const SHUTDOWN_ERROR: &str =
     "LOADING this node is shutting down: connect to another node, or try again later";
 
 pub(crate) const VALUE_TOO_LARGE: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
 /// The error when the [budget](super::MemoryBudget) is used up.
-pub(crate) const NO_MEMORY: &str =
+pub(crate) const OOM_ERROR: &str =
     "OOM long commands and replies may take half of --memory together: try again, or raise it";
 
 pub(crate) const CLUSTER_DISABLED: &str = "ERR This instance has cluster support disabled";
@@ -33,14 +33,12 @@ impl Args<'_> {
         if self.len() > count { Err(too_many_arguments(self)) } else { Ok(()) }
     }
 
-    /// The argument at `position` as an integer.
     pub(crate) fn integer(self, position: usize) -> Result<i64, &'static str> {
         self.get(position).and_then(sunstar_base::decimal::read).ok_or(NOT_AN_INTEGER)
     }
 }
 
-/// Redis' error for an unknown command.
-pub(crate) fn unknown(args: Args<'_>) -> String {
+pub(crate) fn unknown_command(args: Args<'_>) -> String {
     let mut arguments = String::new();
     for argument in args.iter_from(1) {
         if arguments.len() >= ECHOED_BYTES_MAX {
@@ -53,7 +51,6 @@ pub(crate) fn unknown(args: Args<'_>) -> String {
     format!("ERR unknown command '{name}', with args beginning with: {arguments}")
 }
 
-/// Redis' error for a subcommand with too many arguments.
 pub(crate) fn too_many_arguments(args: Args<'_>) -> String {
     let (container, word) = (args.text(0).to_ascii_uppercase(), args.text(1));
     format!(

@@ -14,16 +14,15 @@ use sunstar_base::scope::SLOT_ELSEWHERE;
 use sunstar_base::signal::{Signal, WRONG_TYPE};
 use sunstar_client::{CommandError, Outcome, Rejection};
 
-use super::errors::{NO_MEMORY, NOT_AN_INTEGER, VALUE_TOO_LARGE};
+use super::errors::{NOT_AN_INTEGER, OOM_ERROR, VALUE_TOO_LARGE};
 
 /// The failure of a command that was executed, but whose reply cannot be parsed.
-pub(crate) const UNREADABLE: Failure = Failure::Unknown(Uncertainty::Unreadable);
+pub(crate) const BAD_REPLY: Failure = Failure::Unknown(Uncertainty::UnreadableReply);
 
-/// The failure of a write that has had no answer.
-pub(crate) const UNANSWERED: Failure = Failure::Unknown(Uncertainty::Unanswered);
+pub(crate) const UNANSWERED_WRITE: Failure = Failure::Unknown(Uncertainty::Unanswered);
 
 /// The reply to a call, still encoded, or its failure.
-pub(crate) type CallResult = Result<super::Shared, Failure>;
+pub(crate) type CallResult = Result<super::SharedBytes, Failure>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
@@ -41,18 +40,17 @@ pub(crate) enum Failure {
     Redis(Code, String),
 }
 
-/// Why the gateway has refused a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// The [budget](super::MemoryBudget) for long commands and replies is used up.
     OverBudget,
-    /// The command needs other groups after all, and later commands of its pipeline have begun.
-    Overtaken,
+    /// The command turned out to need several groups, but later commands of its pipeline have already started.
+    OvertakenInPipeline,
     /// Earlier transactions on the command's keys have timed out waiting for a group.
     QueueTimeout,
     /// Another transaction has kept one of the keys locked for too long.
-    Locked,
-    /// The transaction has found again and again that it needs further slots.
+    LockTimeout,
+    /// The transaction was retried too often, because each attempt discovered more slots that it needs.
     TooManyRounds,
     /// A shared transaction has failed, perhaps through another member's fault. The gateway tries each member by itself.
     BatchFailed,
@@ -67,18 +65,17 @@ pub(crate) enum Refusal {
     TooLargeToCommit,
 }
 
-/// Why a command's outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Uncertainty {
     Unanswered,
-    Unreadable,
+    UnreadableReply,
     /// A split command has run in some slots, and has failed in another with the given cause.
-    Partial(Extent, Box<Failure>),
+    Partial(Executed, Box<Failure>),
 }
 
 /// How much of a split command was executed before it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub(crate) enum Executed {
     SomeKeys,
     SomeFlushed,
     SwappedBelowSlot(Slot),
@@ -114,7 +111,7 @@ impl Failure {
         Self::Redis(code, text)
     }
 
-    pub(crate) fn partial(extent: Extent, cause: Self) -> Self {
+    pub(crate) fn partly_executed(extent: Executed, cause: Self) -> Self {
         Self::Unknown(Uncertainty::Partial(extent, Box::new(cause)))
     }
 
@@ -148,7 +145,7 @@ impl Failure {
 }
 
 /// The reply to a call, still encoded, or its failure.
-pub(crate) fn reply_of<'a>(outcome: &Outcome<'a>) -> Result<&'a [u8], Failure> {
+pub(crate) fn reply_or_failure<'a>(outcome: &Outcome<'a>) -> Result<&'a [u8], Failure> {
     match *outcome {
         Outcome::Applied(applied) => match applied.value {
             [b'-', text @ .., b'\r', b'\n'] => {
@@ -157,7 +154,7 @@ pub(crate) fn reply_of<'a>(outcome: &Outcome<'a>) -> Result<&'a [u8], Failure> {
             reply => Ok(reply),
         },
         Outcome::Rejected(rejection) => Err(Failure::Rejected(rejection)),
-        Outcome::Unknown(_) => Err(UNANSWERED),
+        Outcome::Unknown(_) => Err(UNANSWERED_WRITE),
     }
 }
 
@@ -181,16 +178,16 @@ impl Display for Failure {
             Self::SlotElsewhere => f.write_str(SLOT_ELSEWHERE),
             Self::VersionTooOld(text) | Self::Redis(_, text) => f.write_str(text),
             Self::Unknown(Uncertainty::Unanswered) => f.write_str("UNCERTAIN outcome unknown"),
-            Self::Unknown(Uncertainty::Unreadable) => f.write_str(
+            Self::Unknown(Uncertainty::UnreadableReply) => f.write_str(
                 "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version",
             ),
-            Self::Unknown(Uncertainty::Partial(Extent::SomeKeys, cause)) => {
+            Self::Unknown(Uncertainty::Partial(Executed::SomeKeys, cause)) => {
                 write!(f, "UNCERTAIN carried out for some of the keys only: {cause}")
             }
-            Self::Unknown(Uncertainty::Partial(Extent::SomeFlushed, cause)) => {
+            Self::Unknown(Uncertainty::Partial(Executed::SomeFlushed, cause)) => {
                 write!(f, "UNCERTAIN some keys were removed, others not: {cause}")
             }
-            Self::Unknown(Uncertainty::Partial(Extent::SwappedBelowSlot(slot), cause)) => {
+            Self::Unknown(Uncertainty::Partial(Executed::SwappedBelowSlot(slot), cause)) => {
                 write!(f, "UNCERTAIN swapped below slot {slot}, then: {cause}")
             }
         }
@@ -217,15 +214,15 @@ fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Res
 impl Refusal {
     const fn text(self) -> &'static str {
         match self {
-            Self::OverBudget => NO_MEMORY,
-            Self::Overtaken => {
+            Self::OverBudget => OOM_ERROR,
+            Self::OvertakenInPipeline => {
                 "TRYAGAIN it needs keys of other slots unexpectedly, and later commands of its pipeline have begun. \
                  Nothing was executed"
             }
             Self::QueueTimeout => {
                 "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed"
             }
-            Self::Locked => {
+            Self::LockTimeout => {
                 "TRYAGAIN another transaction holds one of the keys. Nothing was executed"
             }
             Self::TooManyRounds => {
@@ -264,9 +261,9 @@ mod tests {
             .chain([UnknownCommand, Malformed, Closed]);
         let refusals = [
             OverBudget,
-            Overtaken,
+            OvertakenInPipeline,
             QueueTimeout,
-            Locked,
+            LockTimeout,
             TooManyRounds,
             BatchFailed,
             TimerOnly,
@@ -274,8 +271,8 @@ mod tests {
         ]
         .into_iter()
         .chain([NoRegistry, NoTxnSupport, TooLargeToCommit]);
-        let in_part = Failure::partial(Extent::SomeKeys, Failure::Rejected(TimedOut));
-        let others = [UNANSWERED, UNREADABLE, in_part, Failure::SlotElsewhere];
+        let in_part = Failure::partly_executed(Executed::SomeKeys, Failure::Rejected(TimedOut));
+        let others = [UNANSWERED_WRITE, BAD_REPLY, in_part, Failure::SlotElsewhere];
         for failure in
             rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused)).chain(others)
         {

@@ -15,7 +15,6 @@ pub(crate) trait WriteFields {
     /// Writes an array of bulk strings.
     fn texts(&mut self, all: impl IntoIterator<Item: AsRef<[u8]>>);
 
-    /// Writes a set of bulk strings.
     fn text_set(&mut self, all: &[&str]);
 
     /// Writes the names of flags as a set of simple strings.

@@ -11,23 +11,23 @@ use super::args::Args;
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
 /// The keys of a command whose arity is checked.
-pub(crate) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + Clone {
+pub(crate) fn find<'a>(
+    command: &Command,
+    args: Args<'a>,
+) -> impl Iterator<Item = &'a [u8]> + Clone {
     let positions =
         command.keys.iter().flat_map(move |keys| keys.find(args.len(), |at| args.at(at)));
     positions.map(move |at| args.at(at))
 }
 
-/// Why a command's keys are invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyError {
-    /// The keys are in different slots.
     CrossSlot,
     /// A key has this many bytes, which is over the limit.
     TooLong(usize),
 }
 
 impl KeyError {
-    /// The error that the client gets.
     pub(crate) fn text(self) -> Cow<'static, str> {
         match self {
             Self::CrossSlot => CROSS_SLOT.into(),
@@ -49,7 +49,7 @@ pub(crate) fn slot_of_command<'a>(
 ) -> Result<Option<(&'a [u8], Slot)>, KeyError> {
     match command.single_key_position().and_then(|at| args.get(at)) {
         Some(key) => Ok(Some((key, checked_slot(key)?))),
-        None => slot_of(of(command, args)),
+        None => slot_of(find(command, args)),
     }
 }
 
@@ -94,5 +94,5 @@ pub(crate) fn declared_keys<'a>(
     command: &Command,
     args: Args<'a>,
 ) -> impl Iterator<Item = &'a [u8]> + Clone {
-    of(command, args).filter(|key| !key.is_empty())
+    find(command, args).filter(|key| !key.is_empty())
 }

@@ -11,17 +11,18 @@ mod replies;
 mod rope;
 mod verdict;
 
-pub(crate) use args::{Args, ENVELOPE_BYTES_MAX, INNER_INDEX, LIMITS};
+pub(crate) use args::{Args, ENVELOPE_BYTES_MAX, IN_PLACE_LIMITS, ONCE_INNER_INDEX};
 pub(crate) use budget::{MemoryBudget, MemoryCharge};
 pub(crate) use errors::{
-    CLUSTER_DISABLED, ECHOED_BYTES_MAX, NO_MAJORITY, NO_MEMORY, NOT_AN_INTEGER, STOPPING, SYNTAX,
-    VALUE_TOO_LARGE, arity_text, printable_prefix, too_many_arguments, unknown, wrong_arity,
+    CLUSTER_DISABLED, ECHOED_BYTES_MAX, NO_MAJORITY, NOT_AN_INTEGER, OOM_ERROR, SHUTDOWN_ERROR,
+    SYNTAX_ERROR, VALUE_TOO_LARGE, arity_text, printable_prefix, too_many_arguments,
+    unknown_command, wrong_arity,
 };
 pub(crate) use failure::{
-    CallResult, Code, Extent, Failure, Refusal, UNANSWERED, UNREADABLE, reply_of,
+    BAD_REPLY, CallResult, Code, Executed, Failure, Refusal, UNANSWERED_WRITE, reply_or_failure,
 };
 pub(crate) use fields::{WriteFields, encode_request};
 pub(crate) use keys::{CROSS_SLOT, KeyError, declared_keys};
 pub(crate) use replies::{split_exec_reply, write_encoded, write_failure};
-pub(crate) use rope::{Rope, Shared};
+pub(crate) use rope::{Rope, SharedBytes};
 pub(crate) use verdict::{EarlyExit, Handled, Verdict};

@@ -5,12 +5,12 @@ use sunstar_base::signal::Signal;
 use sunstar_commands::Command;
 use sunstar_wire::resp::{Writer, elements_of};
 
-use super::failure::{Failure, UNREADABLE};
-use super::rope::{Rope, Shared};
+use super::failure::{BAD_REPLY, Failure};
+use super::rope::{Rope, SharedBytes};
 
 /// The replies to a transaction's commands; `None` if a watched key had changed.
-pub(crate) fn split_exec_reply(reply: &Shared) -> Option<Vec<Rope>> {
-    Some(elements_of(reply)?.into_iter().map(|element| reply.share(element).into()).collect())
+pub(crate) fn split_exec_reply(reply: &SharedBytes) -> Option<Vec<Rope>> {
+    Some(elements_of(reply)?.into_iter().map(|element| reply.slice_ref(element).into()).collect())
 }
 
 /// Writes the reply to a call in the connection's protocol.
@@ -21,7 +21,7 @@ pub(crate) fn write_encoded(reply: &[u8], writer: &mut Writer<'_>) {
     {
         writer.error(&error);
     } else if writer.resp3(reply).is_err() {
-        write_failure(&UNREADABLE, writer);
+        write_failure(&BAD_REPLY, writer);
     }
 }
 
@@ -35,8 +35,8 @@ pub(crate) fn write_failure(failure: &Failure, writer: &mut Writer<'_>) {
 #[cold]
 fn upgrade_error(reply: &[u8]) -> Option<String> {
     let Signal::UnknownCommand { name } = Signal::in_reply(reply)? else { return None };
-    // Commands up to cluster version 3 keep the error that releases have given for them.
-    let version = Command::by_call(name)?.version;
+    // For commands of cluster version 3 or older, keep the error text of earlier releases.
+    let version = Command::by_name(name)?.version;
     if ClusterVersion::THIRD.rules().knows_commands_of(version) {
         return None;
     }

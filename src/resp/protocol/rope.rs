@@ -12,9 +12,8 @@ const COPY_BYTES_MAX: usize = 64;
 /// The size at which a rope starts a new tail buffer, which bounds the bytes that a reallocation moves.
 const TAIL_BYTES_MAX: usize = 1 << 20;
 
-/// A range of a reference-counted buffer.
 #[derive(Clone, Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedBytes {
     buffer: Rc<(Vec<u8>, MemoryCharge)>,
     range: Range<usize>,
 }
@@ -24,14 +23,14 @@ pub(crate) struct Shared {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rope {
     /// The shared pieces, each with the position of its end in the rope.
-    pieces: Vec<(Shared, usize)>,
+    pieces: Vec<(SharedBytes, usize)>,
     /// The rope's own buffer, which holds the bytes after the shared pieces.
     tail: Vec<u8>,
 }
 
-impl Shared {
+impl SharedBytes {
     /// Bytes that count against the budget for as long as any part of them is held.
-    pub(crate) fn charged(bytes: Vec<u8>, budget: &MemoryBudget) -> Self {
+    pub(crate) fn with_budget(bytes: Vec<u8>, budget: &MemoryBudget) -> Self {
         let charge = budget.charge(bytes.len());
         Self { range: 0..bytes.len(), buffer: Rc::new((bytes, charge)) }
     }
@@ -43,12 +42,11 @@ impl Shared {
     }
 
     /// Turns `part`, a slice that was borrowed from these bytes, into a reference-counted slice.
-    pub(crate) fn share(&self, part: &[u8]) -> Self {
+    pub(crate) fn slice_ref(&self, part: &[u8]) -> Self {
         let start = part.as_ptr().addr() - self.as_ptr().addr();
         self.slice(start..start + part.len())
     }
 
-    /// Whether no other reference to the buffer exists.
     pub(crate) fn is_unique(&self) -> bool {
         Rc::strong_count(&self.buffer) == 1
     }
@@ -59,7 +57,7 @@ impl Shared {
     }
 }
 
-impl Deref for Shared {
+impl Deref for SharedBytes {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -67,7 +65,7 @@ impl Deref for Shared {
     }
 }
 
-impl From<Vec<u8>> for Shared {
+impl From<Vec<u8>> for SharedBytes {
     fn from(bytes: Vec<u8>) -> Self {
         Self { range: 0..bytes.len(), buffer: Rc::new((bytes, MemoryCharge::default())) }
     }
@@ -96,7 +94,7 @@ impl Rope {
         self.tail().extend_from_slice(&length.to_le_bytes());
     }
 
-    pub(crate) fn push(&mut self, piece: Shared) {
+    pub(crate) fn push(&mut self, piece: SharedBytes) {
         if piece.len() <= COPY_BYTES_MAX {
             return self.tail().extend_from_slice(&piece);
         }
@@ -114,7 +112,7 @@ impl Rope {
         while !range.is_empty() {
             let (piece, bytes) = other.contiguous_prefix(range.clone());
             match piece {
-                Some(piece) if bytes.len() > COPY_BYTES_MAX => self.push(piece.share(bytes)),
+                Some(piece) if bytes.len() > COPY_BYTES_MAX => self.push(piece.slice_ref(bytes)),
                 _ => self.tail().extend_from_slice(bytes),
             }
             range.start += bytes.len();
@@ -129,18 +127,16 @@ impl Rope {
         }
     }
 
-    /// The rope's bytes, piece by piece.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
         let open = (!self.tail.is_empty()).then_some(&self.tail[..]);
         self.pieces.iter().map(|(piece, _)| &piece[..]).chain(open)
     }
 
-    /// Appends a copy of the rope to `bytes`.
     pub(crate) fn write_to(&self, bytes: &mut Vec<u8>) {
         self.chunks().for_each(|chunk| bytes.extend_from_slice(chunk));
     }
 
-    pub(crate) fn into_pieces(mut self) -> Vec<Shared> {
+    pub(crate) fn into_pieces(mut self) -> Vec<SharedBytes> {
         self.freeze_tail();
         self.pieces.into_iter().map(|(piece, _)| piece).collect()
     }
@@ -154,7 +150,7 @@ impl Rope {
         }
     }
 
-    /// The bytes of one argument.
+    /// Returns the bytes in `range`, which must lie within one buffer, as every single argument does.
     pub(crate) fn get(&self, range: Range<usize>) -> &[u8] {
         let bytes = self.contiguous_prefix(range.clone()).1;
         assert_eq!(bytes.len(), range.len(), "an argument lies in one buffer");
@@ -176,7 +172,7 @@ impl Rope {
     }
 
     /// Returns the leading bytes of `range` that lie in one buffer, and that buffer if it is a shared piece.
-    fn contiguous_prefix(&self, range: Range<usize>) -> (Option<&Shared>, &[u8]) {
+    fn contiguous_prefix(&self, range: Range<usize>) -> (Option<&SharedBytes>, &[u8]) {
         let at = self.pieces.partition_point(|&(_, end)| end <= range.start);
         let (piece, bytes) = match self.pieces.get(at) {
             Some((piece, end)) => (Some(piece), &piece[piece.len() - (end - range.start)..]),
@@ -192,8 +188,8 @@ impl From<Vec<u8>> for Rope {
     }
 }
 
-impl From<Shared> for Rope {
-    fn from(piece: Shared) -> Self {
+impl From<SharedBytes> for Rope {
+    fn from(piece: SharedBytes) -> Self {
         let end = piece.len();
         Self { pieces: vec![(piece, end)], tail: Vec::new() }
     }
@@ -230,7 +226,7 @@ mod tests {
     #[test]
     fn a_buffer_is_charged_until_its_last_part_is_dropped() {
         let budget = MemoryBudget::new(0);
-        let whole = Shared::charged(vec![0; 1_000], &budget);
+        let whole = SharedBytes::with_budget(vec![0; 1_000], &budget);
         let part = whole.slice(10..20);
         drop(whole);
         assert_eq!((budget.used(), part.is_unique()), (1_000, true));

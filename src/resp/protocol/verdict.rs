@@ -2,12 +2,10 @@
 
 use super::failure::{Code, Failure};
 
-/// The result of dispatching a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// The command is answered.
     Done,
-    /// The command is in flight.
     InFlight,
     /// The command was answered with an error before anything was done for it.
     Rejected,
@@ -18,13 +16,11 @@ pub(crate) enum Verdict {
 /// The return type of a handler that uses `?`. An error's text becomes the command's reply.
 pub(crate) type Handled = Result<Verdict, EarlyExit>;
 
-/// Why a handler returned early.
 #[derive(Debug)]
 pub(crate) enum EarlyExit {
     /// The command has to wait, and is executed again later.
     Wait,
     Failed(Failure),
-    /// A check has answered the command.
     Answered(Verdict),
 }
 

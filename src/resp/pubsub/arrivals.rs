@@ -6,8 +6,8 @@ use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{BatchId, Kind};
 
-use super::serving::{BatchLimits, LOST, MATCH_STEPS_MIN, NO_MEMORY, fanout_bytes_max};
-use super::state::{Partial, PubSub};
+use super::serving::{BatchLimits, FANOUT_TOO_LARGE, LOST, MATCH_STEPS_MIN, fanout_bytes_max};
+use super::state::{PartialMessage, PubSub};
 use crate::context::{Context, DropReason};
 use crate::node::Parameter;
 
@@ -35,15 +35,18 @@ impl PubSub {
         {
             return false;
         }
-        let held: usize = self.partials.values().flat_map(|it| &it.bytes).map(Vec::capacity).sum();
+        let held: usize =
+            self.incomplete.values().flat_map(|it| &it.bytes).map(Vec::capacity).sum();
         let bytes = match cx.stats.parameters.get_u64(Parameter::PubSubHardLimit) {
             limit if (1..length as u64).contains(&limit) => Err(DropReason::OutputLimit),
-            _ if (held + length) as u64 > fanout_bytes_max(cx) => Err(NO_MEMORY),
+            _ if (held + length) as u64 > fanout_bytes_max(cx) => Err(FANOUT_TOO_LARGE),
             _ => Ok(Vec::with_capacity(length)),
         };
         let (channel, last_chunk_at) = (channel.to_vec(), cx.now);
-        self.partials
-            .insert(id, Partial { kind, channel, length, received: 0, bytes, last_chunk_at });
+        self.incomplete.insert(
+            id,
+            PartialMessage { kind, channel, length, received: 0, bytes, last_chunk_at },
+        );
         true
     }
 
@@ -56,7 +59,7 @@ impl PubSub {
         piece: &[u8],
         left: &mut BatchLimits,
     ) -> u32 {
-        let Some(arrival) = self.partials.get_mut(&id) else { return 0 };
+        let Some(arrival) = self.incomplete.get_mut(&id) else { return 0 };
         let is_next = offset == arrival.received && offset + piece.len() <= arrival.length;
         match &mut arrival.bytes {
             bytes if !is_next => *bytes = Err(LOST),
@@ -67,15 +70,16 @@ impl PubSub {
         if arrival.received < arrival.length {
             return 0;
         }
-        let Partial { kind, channel, bytes, .. } = self.partials.remove(&id).expect("found above");
+        let PartialMessage { kind, channel, bytes, .. } =
+            self.incomplete.remove(&id).expect("found above");
         self.publish(cx, kind, &channel, bytes.as_deref().map_err(|it| *it), left)
     }
 
     /// Drops the partly received messages whose senders have stopped.
     pub(crate) fn expire_partial_messages(&mut self, cx: &mut Context) {
         let is_over =
-            |_: &BatchId, it: &mut Partial| cx.now.since(it.last_chunk_at) >= CHUNK_TIMEOUT;
-        for (_, arrival) in self.partials.extract_if(.., is_over).collect::<Vec<_>>() {
+            |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_chunk_at) >= CHUNK_TIMEOUT;
+        for (_, arrival) in self.incomplete.extract_if(.., is_over).collect::<Vec<_>>() {
             self.publish(cx, arrival.kind, &arrival.channel, Err(LOST), &mut BatchLimits::new(cx));
         }
     }

@@ -5,11 +5,11 @@
 //! unsubscription is not announced, so clients that come and go on the same channels cost no messages.
 
 use sunstar_base::CoreId;
-use sunstar_wire::pubsub::{Audience, Interest, Kind, Request};
+use sunstar_wire::pubsub::{Audience, ChannelFilter, Kind, Request};
 
 use super::state::PubSub;
-use super::subscriptions::SUBSCRIBE;
-use super::waiter::{Confirmation, Waiter};
+use super::subscriptions::SUBSCRIBE_NAMES;
+use super::waiter::{SubscribeAck, Waiter};
 use crate::connection::{Connection, Deferred};
 use crate::context::Context;
 use crate::protocol::Verdict;
@@ -29,54 +29,55 @@ impl PubSub {
     ) -> Verdict {
         let (start, mut is_known) = (state.replies.out.len(), true);
         for name in names {
-            self.add(state, kind, name, cx.now);
-            state.confirm(SUBSCRIBE, kind, Some(name));
+            self.add_subscription(state, kind, name, cx.now);
+            state.write_ack(SUBSCRIBE_NAMES, kind, Some(name));
             if state.auth.login.is_some() {
-                let bit = Interest::bit_of(kind, name);
-                self.filter_state.announced.insert(bit);
-                is_known &= self.filter_state.confirmed.contains(bit);
+                let bit = ChannelFilter::bit_of(kind, name);
+                self.subscription_filter.announced.insert(bit);
+                is_known &= self.subscription_filter.confirmed.contains(bit);
             }
         }
         if is_known {
             return Verdict::Done;
         }
         let (replies, awaited_filter) =
-            (state.replies.out.split_off(start), self.filter_state.announced.clone());
-        let deferred = Deferred { silent: true, ..state.begin_exclusive(cx.now) };
-        self.filter_state.unconfirmed += 1;
+            (state.replies.out.split_off(start), self.subscription_filter.announced.clone());
+        let reply = Deferred { no_reply: true, ..state.begin_exclusive(cx.now) };
+        self.subscription_filter.waiting_commands += 1;
         self.announce_filter(
             cx,
-            Waiter::Subscription(Box::new(Confirmation { deferred, replies, awaited_filter })),
+            Waiter::Subscription(Box::new(SubscribeAck { reply, replies, awaited_filter })),
         );
         Verdict::InFlight
     }
 
     /// Confirms subscriptions that all brokers know of now. Messages that came meanwhile follow the confirmation.
-    pub(super) fn confirm_subscriptions(&mut self, cx: &mut Context, confirmation: &Confirmation) {
-        self.filter_state.unconfirmed -= 1;
-        self.filter_state.confirmed.clone_from(&confirmation.awaited_filter);
+    pub(super) fn confirm_subscriptions(&mut self, cx: &mut Context, confirmation: &SubscribeAck) {
+        self.subscription_filter.waiting_commands -= 1;
+        self.subscription_filter.confirmed.clone_from(&confirmation.awaited_filter);
         if let Some(state) =
-            cx.connections.get_mut(confirmation.deferred.connection).filter(|it| !it.is_closed)
+            cx.connections.get_mut(confirmation.reply.connection).filter(|it| !it.is_closed)
         {
             state.replies.out.extend_from_slice(&confirmation.replies);
         }
-        cx.complete_deferred(&confirmation.deferred, |_, _| {});
+        cx.complete_deferred(&confirmation.reply, |_, _| {});
     }
 
     /// Counts a message that had no receiver on this core, and narrows the core's message filter if that is due.
     pub(super) fn record_unmatched(&mut self, cx: &mut Context) {
-        let listening = &mut self.filter_state;
+        let listening = &mut self.subscription_filter;
         listening.unmatched_count += 1;
         let due =
             self.subscribers.iter().fold(UNMATCHED_MESSAGES_MIN, |sum, names| sum + names.len());
-        if listening.unmatched_count < due || listening.unconfirmed > 0 || cx.settings.smp == 1 {
+        if listening.unmatched_count < due || listening.waiting_commands > 0 || cx.settings.smp == 1
+        {
             return;
         }
         listening.unmatched_count = 0;
-        let mut needed = Interest::NONE;
+        let mut needed = ChannelFilter::NONE;
         for kind in Kind::ALL {
             for name in self.subscribers[kind as usize].keys() {
-                needed.insert(Interest::bit_of(kind, name));
+                needed.insert(ChannelFilter::bit_of(kind, name));
             }
         }
         if needed != listening.announced {
@@ -87,7 +88,8 @@ impl PubSub {
 
     fn announce_filter(&mut self, cx: &mut Context, waiter: Waiter) {
         let batch =
-            Request::SetFilter(CoreId(cx.settings.core), &self.filter_state.announced.0).into();
+            Request::SetFilter(CoreId(cx.settings.core), &self.subscription_filter.announced.0)
+                .into();
         self.submit_to_broker(cx, Audience::Node, batch, waiter);
     }
 }

@@ -18,5 +18,5 @@ pub(crate) use announcing::announce;
 pub(crate) use notifications::{event_letters, format_event_classes, parse_event_classes};
 pub(crate) use serving::BatchLimits;
 pub(crate) use state::PubSub;
-pub(crate) use subscriptions::{UNSUBSCRIBE, route_shard_channels};
+pub(crate) use subscriptions::{UNSUBSCRIBE_NAMES, route_shard_channels};
 pub(crate) use waiter::Format;

@@ -9,16 +9,16 @@ use crate::node::View;
 use crate::node_wide::Broadcasts;
 
 /// The classes of keyspace events that the letter `A` stands for.
-const ALL: &str = "g$lshzxetd";
+const ALL_EVENTS: &str = "g$lshzxetd";
 
 /// The letters that `A` does not include, in the order of `CONFIG GET`.
-const NOT_IN_ALL: &str = "nKEm";
+const EXTRA_EVENT_LETTERS: &str = "nKEm";
 
 /// Parses the setting into [`Notifications::classes`].
 pub(crate) fn parse_event_classes(text: &str) -> Result<u128, &'static str> {
     text.chars().try_fold(0, |letters, letter| match letter {
-        'A' => Ok(letters | parse_event_classes(ALL)?),
-        _ if ALL.contains(letter) || NOT_IN_ALL.contains(letter) => {
+        'A' => Ok(letters | parse_event_classes(ALL_EVENTS)?),
+        _ if ALL_EVENTS.contains(letter) || EXTRA_EVENT_LETTERS.contains(letter) => {
             Ok(letters | 1 << u32::from(letter))
         }
         _ => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
@@ -26,12 +26,16 @@ pub(crate) fn parse_event_classes(text: &str) -> Result<u128, &'static str> {
 }
 
 pub(crate) fn format_event_classes(setting: Notifications) -> String {
-    event_letters(setting.classes).replace(ALL, "A")
+    event_letters(setting.classes).replace(ALL_EVENTS, "A")
 }
 
 /// The letters of the classes of keyspace events, without the abbreviation `A`.
 pub(crate) fn event_letters(letters: u128) -> String {
-    ALL.chars().chain(NOT_IN_ALL.chars()).filter(|&it| letters >> u32::from(it) & 1 == 1).collect()
+    ALL_EVENTS
+        .chars()
+        .chain(EXTRA_EVENT_LETTERS.chars())
+        .filter(|&it| letters >> u32::from(it) & 1 == 1)
+        .collect()
 }
 
 /// Whether a message is a keyspace event for a key whose master is another node.

@@ -1,10 +1,12 @@
-//! `PUBLISH`, `SPUBLISH` and `PUBSUB`: commands that the broker takes to other gateways.
+//! `PUBLISH`, `SPUBLISH` and `PUBSUB`: commands that the Pub/Sub broker forwards to other gateways.
 
 use sunstar_wire::pubsub::{Answer, Audience, BATCH_BYTES_MAX, Batch, ToBroker};
 
 use super::state::PubSub;
 use super::waiter::{Format, Waiter};
-use crate::connection::{Connection, Deferred, HeldMessage, IN_FLIGHT_COMMANDS_MAX, SHORT_MAX};
+use crate::connection::{
+    Connection, Deferred, HeldMessage, IN_FLIGHT_COMMANDS_MAX, SHORT_COMMAND_MAX,
+};
 use crate::context::{Context, Output};
 use crate::node_wide::Broadcasts;
 use crate::protocol::Verdict;
@@ -15,7 +17,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// The approximate memory overhead of each submitted command, in bytes.
 const COMMAND_OVERHEAD: usize = 512;
 
-const TOO_OLD: &str = "ERR Pub/Sub needs cluster version 3: finish the upgrade of all nodes";
+const VERSION_TOO_OLD: &str =
+    "ERR Pub/Sub needs cluster version 3: finish the upgrade of all nodes";
 const LONG_MESSAGE_UNSUPPORTED: &str =
     "ERR a message above 1 MiB needs cluster version 4: finish the upgrade of all nodes";
 const NAMES_TOO_LONG: &str = "ERR the names of the channels exceed 6 MiB: use shorter or fewer";
@@ -30,7 +33,7 @@ impl PubSub {
     ) {
         let size = batch.size() + COMMAND_OVERHEAD;
         self.last_ticket += 1;
-        self.submitted.insert(self.last_ticket, (waiter, size));
+        self.broker_requests.insert(self.last_ticket, (waiter, size));
         self.submitted_bytes += size;
         cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.last_ticket, audience, batch)));
     }
@@ -44,11 +47,11 @@ impl PubSub {
     /// keyspace events could overtake it, or if their replies could overtake it on the way to its own client.
     pub(crate) fn may_defer(&self, state: &Connection, bytes: usize) -> bool {
         let has_room =
-            state.burst.held_publishes.len() < IN_FLIGHT_COMMANDS_MAX && !self.is_congested();
-        let has_events = self.notifications.has(b'K') || self.notifications.has(b'E');
-        state.burst.in_flight > 0
+            state.batch.held_publishes.len() < IN_FLIGHT_COMMANDS_MAX && !self.is_congested();
+        let has_events = self.notifications.has_class(b'K') || self.notifications.has_class(b'E');
+        state.batch.in_flight > 0
             && has_room
-            && bytes <= SHORT_MAX
+            && bytes <= SHORT_COMMAND_MAX
             && !has_events
             && state.subscriber.is_none()
     }
@@ -76,25 +79,25 @@ impl PubSub {
     }
 
     /// Queries all gateways of the cluster, or only this node's for a cluster client, which sums up the nodes itself.
-    pub(crate) fn query(
+    pub(crate) fn query_gateways(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         batch: Batch,
         format: Format,
     ) -> Verdict {
-        let audience = if state.mode().forwards() { Audience::Cluster } else { Audience::Node };
+        let audience = if state.mode().proxies() { Audience::Cluster } else { Audience::Node };
         self.submit_command(cx, state, audience, batch, format)
     }
 
-    /// Asks the gateways that [`Self::query`] would, for a command that is executed again once they have answered.
+    /// Queries the gateways for data that the current command needs. It is executed again once they have responded.
     pub(crate) fn prefetch(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         batch: Batch,
     ) -> Verdict {
-        let audience = if state.mode().forwards() { Audience::Cluster } else { Audience::Node };
+        let audience = if state.mode().proxies() { Audience::Cluster } else { Audience::Node };
         let waiter = Waiter::Prefetch(state.begin_exclusive(cx.now));
         self.submit_to_broker(cx, audience, batch, waiter);
         Verdict::Wait
@@ -128,7 +131,7 @@ impl PubSub {
         ticket: u64,
         answers: Option<&[Answer]>,
     ) {
-        let (waiter, size) = self.submitted.remove(&ticket).expect("an outcome comes once");
+        let (waiter, size) = self.broker_requests.remove(&ticket).expect("an outcome comes once");
         if self.is_congested() {
             cx.release_postponed();
         }
@@ -140,7 +143,7 @@ impl PubSub {
                     None if matches!(format, Format::LongMessageCount) => {
                         writer.error(LONG_MESSAGE_UNSUPPORTED)
                     }
-                    None => writer.error(TOO_OLD),
+                    None => writer.error(VERSION_TOO_OLD),
                 })
             }
             Waiter::Broadcast(mut inquiry) => {
@@ -152,7 +155,7 @@ impl PubSub {
                 let answer = answers.and_then(<[Answer]>::first).cloned().unwrap_or_default();
                 state.prefetch.get_or_insert_default().query_response = Some(answer);
                 state.complete(position, true, |_| {});
-                cx.resume(connection);
+                cx.resume_connection(connection);
             }
             Waiter::Subscription(confirmation) => self.confirm_subscriptions(cx, &confirmation),
             Waiter::Detached => {}

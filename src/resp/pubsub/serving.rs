@@ -20,7 +20,7 @@ pub(super) const MATCH_STEPS_MIN: u64 = 4_096;
 const PATTERN_TOO_SLOW: DropReason =
     DropReason::Other("its pattern takes too long to compare with a channel: use a simpler one");
 pub(super) const LOST: DropReason = DropReason::Other("it may have missed Pub/Sub messages");
-pub(super) const NO_MEMORY: DropReason =
+pub(super) const FANOUT_TOO_LARGE: DropReason =
     DropReason::Other("the messages for this core's subscribers exceed a quarter of its memory");
 
 /// The memory and matching work that remain available for one batch from the broker.
@@ -28,18 +28,18 @@ pub(crate) struct BatchLimits {
     /// The bytes that are left for the subscribers' copies of messages.
     pub(super) remaining_bytes: u64,
     /// The steps that are left for matching patterns.
-    pub(super) budget: Budget,
+    pub(super) match_budget: Budget,
 }
 
 impl BatchLimits {
     pub(crate) fn new(cx: &Context) -> Self {
-        Self { remaining_bytes: fanout_bytes_max(cx), budget: Budget::default() }
+        Self { remaining_bytes: fanout_bytes_max(cx), match_budget: Budget::default() }
     }
 }
 
 impl PubSub {
     /// Answers a request of the broker's that concerns subscribers.
-    pub(crate) fn serve(
+    pub(crate) fn serve_broker_request(
         &mut self,
         cx: &mut Context,
         request: Request<'_>,
@@ -55,8 +55,9 @@ impl PubSub {
             }
             Request::Begin(id, kind, channel, length) => {
                 let length = length as usize;
-                answer.count =
-                    self.begin_message(cx, id, kind, channel, length, &mut left.budget).into();
+                answer.count = self
+                    .begin_message(cx, id, kind, channel, length, &mut left.match_budget)
+                    .into();
             }
             Request::Chunk(id, offset, bytes) => {
                 answer.count = self.add_chunk(cx, id, offset as usize, bytes, left);
@@ -67,8 +68,8 @@ impl PubSub {
             }
             Request::List(kind, pattern) => {
                 for name in self.subscribers[kind as usize].keys() {
-                    left.budget.top_up(MATCH_STEPS_MIN.min(8 * (name.len() as u64 + 8)));
-                    match left.budget.matches(pattern, name) {
+                    left.match_budget.top_up(MATCH_STEPS_MIN.min(8 * (name.len() as u64 + 8)));
+                    match left.match_budget.matches(pattern, name) {
                         Some(true) => _ = answer.names.insert(name.clone()),
                         Some(false) => {}
                         None => return Answer { is_partial: true, ..Answer::default() },
@@ -90,7 +91,7 @@ impl PubSub {
         kind: Kind,
         channel: &[u8],
         message: Result<&[u8], DropReason>,
-        BatchLimits { remaining_bytes, budget }: &mut BatchLimits,
+        BatchLimits { remaining_bytes, match_budget }: &mut BatchLimits,
     ) -> u32 {
         let limit = cx.stats.parameters.get_u64(Parameter::PubSubHardLimit);
         let (subscribers, mut count) = (&self.subscribers, 0);
@@ -101,15 +102,16 @@ impl PubSub {
             for &connection in connections {
                 let state = cx.connections.get_mut(connection).filter(|it| !it.is_closing);
                 let Some(state) = state else { continue };
-                if !state.mode().forwards() && is_foreign() {
+                if !state.mode().proxies() && is_foreign() {
                     continue;
                 }
                 let before = state.unread_bytes();
                 if state.replies.out.is_empty() {
                     cx.outbox.to_flush.push(connection);
                 }
-                let taken = message
-                    .and_then(|it| if *remaining_bytes > 0 { Ok(it) } else { Err(NO_MEMORY) });
+                let taken = message.and_then(|it| {
+                    if *remaining_bytes > 0 { Ok(it) } else { Err(FANOUT_TOO_LARGE) }
+                });
                 let taken = taken.and_then(|message| {
                     state.push_message(parts, message);
                     if (1..state.unread_bytes()).contains(&limit) {
@@ -135,8 +137,8 @@ impl PubSub {
         for (pattern, connections) in
             subscribers[Kind::Pattern as usize].iter().take_while(|_| kind == Kind::Channel)
         {
-            budget.top_up(MATCH_STEPS_MIN);
-            match budget.matches(pattern, channel) {
+            match_budget.top_up(MATCH_STEPS_MIN);
+            match match_budget.matches(pattern, channel) {
                 Some(true) => send(connections, &[b"pmessage", pattern, channel]),
                 Some(false) => {}
                 None => undecided.extend(connections),
@@ -166,5 +168,5 @@ impl PubSub {
 
 /// Returns the byte limit for copies of messages. The sockets have the same limit, but check it only after the copying.
 pub(super) fn fanout_bytes_max(cx: &Context) -> u64 {
-    (cx.settings.memory / u64::from(cx.settings.smp) / 4).max(FANOUT_BYTES_FLOOR)
+    (cx.settings.memory_max / u64::from(cx.settings.smp) / 4).max(FANOUT_BYTES_FLOOR)
 }

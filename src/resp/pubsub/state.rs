@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{ConnectionId, Time};
-use sunstar_wire::pubsub::{BatchId, Interest, Kind, Notifications};
+use sunstar_wire::pubsub::{BatchId, ChannelFilter, Kind, Notifications};
 
 use super::waiter::Waiter;
 use crate::context::DropReason;
@@ -15,42 +15,40 @@ pub(crate) struct PubSub {
     /// unauthenticated subscriptions, which must not receive published messages.
     pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
     /// The requests in flight at the broker, by ticket, each with its size.
-    pub(super) submitted: BTreeMap<u64, (Waiter, usize)>,
-    /// The total size of the requests in `submitted`.
+    pub(super) broker_requests: BTreeMap<u64, (Waiter, usize)>,
     pub(super) submitted_bytes: usize,
-    pub(super) partials: BTreeMap<BatchId, Partial>,
+    pub(super) incomplete: BTreeMap<BatchId, PartialMessage>,
     pub(super) last_ticket: u64,
     pub(crate) notifications: Notifications,
-    pub(super) filter_state: Box<FilterState>,
+    pub(super) subscription_filter: Box<SubscriptionFilter>,
 }
 
 /// The filter of subscribed names that this core has announced to the node's brokers.
 #[derive(Debug)]
-pub(super) struct FilterState {
+pub(super) struct SubscriptionFilter {
     /// The message filter that was last sent to the brokers. It covers every subscription.
-    pub(super) announced: Interest,
+    pub(super) announced: ChannelFilter,
     /// The subset of `announced` that every broker has acknowledged, and that no update in flight removes.
-    pub(super) confirmed: Interest,
-    /// How many commands wait for an announcement. Meanwhile `announced` only grows.
-    pub(super) unconfirmed: usize,
+    pub(super) confirmed: ChannelFilter,
+    /// The number of subscribe commands that await the brokers' acknowledgement. Until it is 0, `announced` only grows.
+    pub(super) waiting_commands: usize,
     /// The number of messages without a local receiver since the filter was last computed.
     pub(super) unmatched_count: usize,
 }
 
-impl Default for FilterState {
+impl Default for SubscriptionFilter {
     fn default() -> Self {
         Self {
-            announced: Interest::ALL,
-            confirmed: Interest::ALL,
-            unconfirmed: 0,
+            announced: ChannelFilter::ALL,
+            confirmed: ChannelFilter::ALL,
+            waiting_commands: 0,
             unmatched_count: 0,
         }
     }
 }
 
-/// A long message of which a part has arrived.
 #[derive(Debug)]
-pub(super) struct Partial {
+pub(super) struct PartialMessage {
     pub(super) kind: Kind,
     pub(super) channel: Vec<u8>,
     pub(super) length: usize,
@@ -62,14 +60,14 @@ pub(super) struct Partial {
 
 impl PubSub {
     pub(crate) fn is_busy(&self) -> bool {
-        !self.submitted.is_empty()
+        !self.broker_requests.is_empty()
     }
 
     pub(crate) fn counts(&self) -> PubSubCounts {
         use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
         let hash = |name| BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
-        let names = self.subscribers.each_ref().map(|names| names.keys().map(hash).collect());
-        PubSubCounts { clients: self.clients().len() as u64, names }
+        let hashes = self.subscribers.each_ref().map(|hashes| hashes.keys().map(hash).collect());
+        PubSubCounts { clients: self.clients().len() as u64, hashes }
     }
 
     pub(super) fn clients(&self) -> BTreeSet<ConnectionId> {

@@ -13,13 +13,13 @@ use crate::protocol::{KeyError, Verdict};
 /// The approximate memory overhead of a subscription, besides two copies of its name.
 const SUBSCRIPTION_OVERHEAD: usize = 192;
 
-/// The commands, and the first words of their confirmations, by `Kind`.
-pub(super) const SUBSCRIBE: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"];
+/// The subscribe commands' names, by kind of subscription. Each is also the first word of its confirmation.
+pub(super) const SUBSCRIBE_NAMES: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"];
 
-pub(crate) const UNSUBSCRIBE: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
+pub(crate) const UNSUBSCRIBE_NAMES: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
 
 impl PubSub {
-    pub(super) fn add(
+    pub(super) fn add_subscription(
         &mut self,
         state: &mut Connection,
         kind: Kind,
@@ -53,7 +53,7 @@ impl PubSub {
     /// Removes all of a connection's subscriptions, without sending confirmations.
     pub(crate) fn remove_all(&mut self, state: &mut Connection) {
         for kind in Kind::ALL {
-            state.names(kind).iter().for_each(|name| self.remove(state, kind, name));
+            state.channels(kind).iter().for_each(|name| self.remove(state, kind, name));
         }
     }
 
@@ -64,10 +64,10 @@ impl PubSub {
         let gone: Vec<_> =
             gone.flat_map(|(name, ids)| ids.iter().map(|&id| (name.clone(), id))).collect();
         for (name, connection) in gone {
-            let state = cx.connections.get_mut(connection).filter(|it| !it.mode().forwards());
+            let state = cx.connections.get_mut(connection).filter(|it| !it.mode().proxies());
             let Some(state) = state else { continue };
             self.remove(state, Kind::Shard, &name);
-            state.push(state.confirmation(UNSUBSCRIBE, Kind::Shard, Some(&name)));
+            state.push(state.confirmation_writer(UNSUBSCRIBE_NAMES, Kind::Shard, Some(&name)));
             cx.outbox.to_flush.push(connection);
         }
     }
@@ -79,7 +79,7 @@ pub(crate) fn route_shard_channels<'a>(
     state: &mut Connection,
     channels: impl Iterator<Item = &'a [u8]>,
 ) -> Result<Audience, Verdict> {
-    if state.mode().forwards() {
+    if state.mode().proxies() {
         return Ok(Audience::Cluster);
     }
     let mut slots = channels.map(Slot::of_key);
@@ -98,7 +98,6 @@ pub(crate) fn route_shard_channels<'a>(
     Err(cx.reject(state, state.command().container(), &error))
 }
 
-/// Whether the map puts a replica of the slot's group on this node.
 fn has_local_replica(cx: &Context, slot: Slot) -> bool {
     cx.view.members(cx.view.group_of(slot)).contains(&cx.view.node)
 }
@@ -119,25 +118,25 @@ impl Connection {
         })
     }
 
-    pub(crate) fn names(&self, kind: Kind) -> Vec<Vec<u8>> {
+    pub(crate) fn channels(&self, kind: Kind) -> Vec<Vec<u8>> {
         self.subscriber.iter().flat_map(|own| &own.names[kind as usize]).cloned().collect()
     }
 
-    /// Confirms a subscription or its end, at once: no reply is awaited. As in Redis, `CLIENT REPLY` does not silence this.
-    pub(crate) fn confirm(&mut self, words: [&'static str; 3], kind: Kind, name: Option<&[u8]>) {
-        self.confirmation(words, kind, name)(&mut Writer::new(
+    /// Writes a subscribe or unsubscribe confirmation; no reply may be pending. As in Redis, `CLIENT REPLY` is ignored.
+    pub(crate) fn write_ack(&mut self, words: [&'static str; 3], kind: Kind, name: Option<&[u8]>) {
+        self.confirmation_writer(words, kind, name)(&mut Writer::new(
             &mut self.replies.out,
             self.replies.protocol,
         ));
     }
 
-    fn confirmation<'a>(
+    fn confirmation_writer<'a>(
         &self,
         words: [&'static str; 3],
         kind: Kind,
         name: Option<&'a [u8]>,
     ) -> impl FnOnce(&mut Writer<'_>) + use<'a> {
-        let [channels, patterns, shards] = self.subscriptions();
+        let [channels, patterns, shards] = self.subscription_counts();
         move |writer| {
             writer.push(3);
             writer.text(words[kind as usize]);

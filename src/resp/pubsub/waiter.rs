@@ -1,6 +1,6 @@
 //! The waiters for the broker's responses, and how those responses become replies.
 
-use sunstar_wire::pubsub::{Answer, Interest};
+use sunstar_wire::pubsub::{Answer, ChannelFilter};
 use sunstar_wire::resp::Writer;
 
 use crate::connection::Deferred;
@@ -20,19 +20,18 @@ pub(crate) enum Waiter {
     Broadcast(Box<Broadcast>),
     /// A command that is executed again, and then finds the answer in its `Prefetch`.
     Prefetch(Deferred),
-    Subscription(Box<Confirmation>),
+    Subscription(Box<SubscribeAck>),
     Detached,
 }
 
 /// The replies to a `SUBSCRIBE`, held until all brokers of the node have received the filter `awaited_filter`.
 #[derive(Debug)]
-pub(crate) struct Confirmation {
-    pub(super) deferred: Deferred,
+pub(crate) struct SubscribeAck {
+    pub(super) reply: Deferred,
     pub(super) replies: Vec<u8>,
-    pub(super) awaited_filter: Interest,
+    pub(super) awaited_filter: ChannelFilter,
 }
 
-/// How the broker's answers become a reply.
 #[derive(Debug)]
 pub(crate) enum Format {
     Count,
@@ -41,9 +40,9 @@ pub(crate) enum Format {
     NumberOfNames,
     SubscriberCounts(Vec<Vec<u8>>),
     /// The lines of `CLIENT LIST`. Each name in the answer is a client's ID in eight big-endian bytes, then its line.
-    Clients,
+    ClientList,
     /// The reply to `CLIENT KILL address`: `+OK` if a client was found.
-    Killed,
+    ClientKill,
 }
 
 impl Format {
@@ -57,10 +56,10 @@ impl Format {
                 }
             }
             Self::Count | Self::LongMessageCount => writer.integer(answers[0].count.into()),
-            Self::Killed if answers[0].count == 0 => writer.error("ERR No such client"),
-            Self::Killed => writer.ok(),
-            Self::Clients if answers[0].is_partial => writer.error(TOO_MANY_CLIENTS),
-            Self::Clients => {
+            Self::ClientKill if answers[0].count == 0 => writer.error("ERR No such client"),
+            Self::ClientKill => writer.ok(),
+            Self::ClientList if answers[0].is_partial => writer.error(TOO_MANY_CLIENTS),
+            Self::ClientList => {
                 let lines = answers[0].names.iter().filter_map(|it| it.get(size_of::<u64>()..));
                 writer.verbatim_as(*b"txt", &lines.collect::<Vec<_>>().concat());
             }

@@ -5,11 +5,11 @@ use sunstar_commands::Command;
 use super::atomic::AtomicJob;
 use super::divided::MultiSlotJob;
 use super::state::Router;
-use crate::blocking::block;
+use crate::blocking::submit_blocking;
 use crate::connection::{Connection, Shape};
 use crate::context::Context;
 use crate::plan::{
-    Call, Plan, PlanContext, ReadValidation, Route, Summary, Traits, WaitAt, Work, plan,
+    CallKind, Plan, PlanContext, ReadValidation, Route, Summary, Traits, WaitSite, Work, plan_work,
 };
 use crate::protocol::{CROSS_SLOT, Verdict};
 
@@ -27,18 +27,19 @@ impl Router {
         command: &'static Command,
         work: Summary<'_>,
     ) -> Result<Plan, Verdict> {
-        if !state.mode().forwards()
+        if !state.mode().proxies()
             && !work.has(Traits::KEYLESS)
             && work.has_one_slot()
-            && let Some(moved) = work.slots.first().and_then(|&it| cx.moved(state, it, work.mode()))
+            && let Some(moved) =
+                work.slots.first().and_then(|&it| cx.redirect(state, it, work.mode()))
         {
             return Err(cx.reject(state, command, &moved));
         }
-        let plan = self.plan(cx, state, work);
+        let plan = self.plan_work(cx, state, work);
         if plan.route == Route::CrossSlot {
             return Err(self.reject_cross_slot(cx, state, command, work));
         }
-        let plan = state.admit(plan, work.traits).ok_or(Verdict::Wait)?;
+        let plan = state.admit_plan(plan, work.traits).ok_or(Verdict::Wait)?;
         if plan.reports_reads
             && let Some(tracking) = &mut state.tracking
         {
@@ -49,9 +50,9 @@ impl Router {
 
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(super) fn plan(&self, cx: &Context, state: &Connection, work: Summary<'_>) -> Plan {
+    pub(super) fn plan_work(&self, cx: &Context, state: &Connection, work: Summary<'_>) -> Plan {
         let is_releasing_locks = work.has(Traits::ANY_KEYS) && self.merger.is_releasing(work.slots);
-        plan(work, PlanContext { is_releasing_locks, ..self.plan_context(cx, state) })
+        plan_work(work, PlanContext { is_releasing_locks, ..self.plan_context(cx, state) })
     }
 
     #[inline]
@@ -62,9 +63,9 @@ impl Router {
             outages: &cx.outages,
             rules: cx.rules,
             policy: self.policy,
-            mode: state.mode(),
-            call_bytes_max: cx.calls.core.call_max(),
-            routing: state.burst.routing(),
+            redis_mode: state.mode(),
+            call_bytes_max: cx.calls.client.call_max(),
+            routing: state.batch.routing(),
             is_caching: state.tracking.is_some(),
             wants_read_keys: state.tracking.as_ref().is_some_and(|it| it.tracks_all_reads()),
             supports_multi_slot: self.coordination.supports_multi_slot.get(),
@@ -81,7 +82,7 @@ impl Router {
         work: Summary<'_>,
     ) -> Verdict {
         // Log the remedy instead of replying with it, because libraries hide the reply and expect Redis' exact text.
-        if state.mode().forwards()
+        if state.mode().proxies()
             && !cx.view.are_in_one_group(work.slots)
             && !self.has_warned_crossslot.replace(true)
         {
@@ -102,7 +103,7 @@ impl Router {
         work: Work,
     ) -> Verdict {
         match self.admit(cx, state, command, work.summary()) {
-            Ok(plan) => self.begin(cx, state, command, Shape::Reply, plan, work),
+            Ok(plan) => self.begin(cx, state, command, Shape::Raw, plan, work),
             Err(verdict) => verdict,
         }
     }
@@ -122,20 +123,20 @@ impl Router {
     ) -> Verdict {
         let (slot, shared) = (work.slots[0], &self.coordination);
         match plan.route {
-            Route::OneGroup(Call::Plain) => {
-                let ticket = cx.submit_call(slot, work.to_call(), work.reads());
+            Route::OneGroup(CallKind::Plain) => {
+                let ticket = cx.submit_call(slot, work.to_call(), work.is_read());
                 cx.begin_plain_call(state, command, plan, shape, ticket)
             }
             Route::LockedBatch => {
                 let pending = state.begin_call(command, plan.access, shape, cx.now);
                 state.enqueue(pending, true, slot, None, |calls| work.to_call().write_to(calls))
             }
-            Route::OneGroup(Call::MultiSlot { .. }) | Route::Split => {
+            Route::OneGroup(CallKind::MultiSlot { .. }) | Route::Split => {
                 let mut steps = cx.new_steps(state.mode(), 0);
                 let job = MultiSlotJob::begin(shared.clone(), plan, shape, work, &mut steps);
                 self.send_requests(cx, state, command, plan.effective_access(), job, steps.requests)
             }
-            Route::OneGroup(Call::Tentative { .. })
+            Route::OneGroup(CallKind::Tentative { .. })
             | Route::ValidatedRead(ReadValidation::KeysUnchanged)
             | Route::Commit => {
                 let mut steps = cx.new_steps(state.mode(), 0);
@@ -144,17 +145,17 @@ impl Router {
                 let verdict =
                     self.send_requests(cx, state, command, plan.effective_access(), job, requests);
                 if plan.is_pipelined() {
-                    state.burst.mark_shared_commit(plan.sharing);
+                    state.batch.mark_shared_commit(plan.sharing);
                 }
                 verdict
             }
-            Route::Wait(WaitAt::OneGroup { may_split }) => {
-                block(cx, state, command, slot, may_split, &work.to_call())
+            Route::Wait(WaitSite::OneGroup { may_split }) => {
+                submit_blocking(cx, state, command, slot, may_split, &work.to_call())
             }
             Route::Local
             | Route::CrossSlot
             | Route::ValidatedRead(_)
-            | Route::Wait(WaitAt::Gateway) => {
+            | Route::Wait(WaitSite::Gateway) => {
                 unreachable!("{command:?} cannot begin as work: {plan:?}")
             }
         }

@@ -19,10 +19,10 @@ use super::stamped_read::{ReadOutcome, StampedRead};
 use super::state::MultiStep;
 use crate::connection::{Connection, Shape};
 use crate::plan::{
-    Call, ENVELOPE_BYTES, ExecReply, MergeInfo, Plan, Route, Sharing, Step, Steps, Traits, Work,
-    hash_prefix_of, is_one_slot,
+    CALL_OVERHEAD_MAX, CallKind, ExecReply, MergeInfo, Plan, Route, Sharing, Step, Steps, Traits,
+    Work, hash_prefix_of, is_one_slot,
 };
-use crate::protocol::{CallResult, Failure, Refusal, Rope, UNANSWERED, UNREADABLE};
+use crate::protocol::{BAD_REPLY, CallResult, Failure, Refusal, Rope, UNANSWERED_WRITE};
 
 /// An atomic command or transaction in flight: as an optimistic single-group call, a two-round read, or a commit.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl AtomicJob {
         Self { shared, plan, shape, work, phase, outcome: None, reply: None, was_misrouted }
     }
 
-    /// The work's outcome, from when it is known until `finish` makes the reply of it.
+    /// Returns the command's outcome, if it is known and `finish` has not yet turned it into the reply.
     pub(super) const fn outcome(&self) -> Option<&CallResult> {
         self.outcome.as_ref()
     }
@@ -91,38 +91,44 @@ impl AtomicJob {
     fn send_tentative(&self, steps: &mut Steps<'_>) {
         let work = &self.work;
         // A call that is sent in chunks cannot be resent with its script sources, so it includes them at once.
-        let is_staged = work.size() + ENVELOPE_BYTES > steps.call_bytes_max;
+        let is_staged = work.size() + CALL_OVERHEAD_MAX > steps.call_bytes_max;
         let lent = if is_staged { Vec::new() } else { work.sources.distinct() };
-        let sources = if lent.is_empty() { work.sources.prefix() } else { hash_prefix_of(&lent) };
+        let sources =
+            if lent.is_empty() { work.sources.call_prefix() } else { hash_prefix_of(&lent) };
         let mut head = [sources, Kind::Local.head(), self.call_prefix()].concat();
-        let is_across = work.has(Traits::KEYSPACE) || !is_one_slot(&work.slots);
+        let is_across = work.has_trait(Traits::KEYSPACE) || !is_one_slot(&work.slots);
         Scope { is_across, ..Scope::default() }.write(&mut head);
-        steps.send(Step { slot: work.slots[0], tag: 0 }, work.call_with_prefix(head), work.reads());
+        steps.send(
+            Step { slot: work.slots[0], tag: 0 },
+            work.call_with_prefix(head),
+            work.is_read(),
+        );
         steps.last_request().expect("sent just now").sources = lent;
     }
 
     fn commit(&mut self, sharing: Sharing, steps: &mut Steps<'_>) {
         let (call, work) = (self.work.call_with_prefix(self.call_prefix()), &mut self.work);
         let is_delegated = sharing == Sharing::ScriptInGroup;
-        let method = if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
-        let primary = work.primary;
+        let method =
+            if is_delegated { Method::Delegated } else { work.commit_method(steps.version_rules) };
+        let primary = work.primary_slot;
         if sharing != Sharing::Never {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
-            let has_records = primary.is_some() || !work.watched.is_empty();
+            let is_guarded = primary.is_some() || !work.watched_keys.is_empty();
             let is_pipelined = self.plan.is_pipelined();
-            steps.merge(
+            steps.queue_mergeable(
                 call,
-                MergeInfo { slots, sources, method, has_records, primary, is_pipelined },
+                MergeInfo { slots, sources, method, is_guarded, primary, is_pipelined },
             );
             self.phase = Phase::SharedCommit;
             return;
         }
         work.calls = Rope::default();
         // A command on the whole keyspace needs a primary slot, because slot ranges are prepared only through the primary.
-        let is_wide = work.has(Traits::KEYSPACE);
+        let is_wide = work.has_trait(Traits::KEYSPACE);
         let primary = primary.or(is_wide.then(|| self.shared.most_contested_slot(&work.slots)));
         let (call, how) = (
-            (work.sources.prefix(), call),
+            (work.sources.call_prefix(), call),
             (method, work.waiting_since.map_or(Clients::OneClient, Clients::WokenClient)),
         );
         let commit = Commit::begin(self.shared.clone(), call, (&work.slots, primary), how, steps);
@@ -135,19 +141,21 @@ impl AtomicJob {
         steps: &mut Steps<'_>,
     ) -> Option<CallResult> {
         match outcome.as_ref().map(|bytes| (bytes, Answer::read(bytes))) {
-            Ok((bytes, Some(Answer::Committed(_, reply)))) => return Some(Ok(bytes.share(reply))),
+            Ok((bytes, Some(Answer::Committed(_, reply)))) => {
+                return Some(Ok(bytes.slice_ref(reply)));
+            }
             Ok((_, Some(Answer::Foreign))) => self.was_misrouted = steps.has_later_command,
-            Ok(_) => return Some(Err(UNREADABLE)),
+            Ok(_) => return Some(Err(BAD_REPLY)),
             // The group has not adopted the cluster version yet. Fall back to a commit, which waits until it has.
             Err(failure) if failure.is_unknown_call() => {}
             Err(_) => return Some(outcome),
         }
         // Only a write can be overtaken here, because no write is ever in flight together with a read of undeclared slots.
-        let is_in_order = self.work.reads()
+        let is_in_order = self.work.is_read()
             || self.plan.is_exclusive
-            || self.plan.route == Route::OneGroup(Call::Tentative { blocks_pipeline: true });
+            || self.plan.route == Route::OneGroup(CallKind::Tentative { blocks_pipeline: true });
         if !is_in_order && !steps.make_exclusive() {
-            return Some(Err(Refusal::Overtaken.into()));
+            return Some(Err(Refusal::OvertakenInPipeline.into()));
         }
         self.commit(self.plan.sharing, steps);
         None
@@ -161,7 +169,7 @@ impl AtomicJob {
                 self.shared.update_totals(|it| it.reads += 1);
                 // A blocking command inspects its attempt's outcome, so copy that short reply. Other replies may be too
                 // long to copy.
-                if self.work.has(Traits::TRY) {
+                if self.work.has_trait(Traits::TRY) {
                     return Some(Ok(reply.with_flat(<[u8]>::to_vec).into()));
                 }
                 self.reply = Some(ExecReply::Reply(reply));
@@ -175,9 +183,9 @@ impl AtomicJob {
         let whole = self.outcome.clone().and_then(Result::ok);
         let mut keys = Some(Vec::new());
         if let Some((bytes, (reply, read))) =
-            whole.as_ref().and_then(|it| Some((it, ReadKeys::split(it)?)))
+            whole.as_ref().and_then(|it| Some((it, ReadKeys::split_reply(it)?)))
         {
-            (self.outcome, keys) = (Some(Ok(bytes.share(reply))), read);
+            (self.outcome, keys) = (Some(Ok(bytes.slice_ref(reply))), read);
         }
         if let Some(tracking) = &mut state.tracking {
             tracking.end_script(keys);
@@ -209,7 +217,7 @@ impl MultiStep for AtomicJob {
         };
         match outcome {
             // A read has no effect, so its failure is never reported as an unknown outcome.
-            Some(Err(failure)) if self.work.reads() && failure == UNANSWERED => {
+            Some(Err(failure)) if self.work.is_read() && failure == UNANSWERED_WRITE => {
                 self.outcome = Some(Err(Failure::Rejected(Rejection::TimedOut)));
             }
             Some(outcome) => self.outcome = Some(outcome),
@@ -226,7 +234,7 @@ impl MultiStep for AtomicJob {
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
         if let Phase::Committing(commit) = &mut self.phase {
-            commit.review_outages(steps);
+            commit.handle_outages(steps);
         }
     }
 
@@ -235,15 +243,15 @@ impl MultiStep for AtomicJob {
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        if self.work.has(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
+        if self.work.has_trait(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
             return None;
         }
         if self.plan.reports_reads {
             self.extract_read_keys(state);
         }
-        if self.was_misrouted && self.work.has(Traits::ANY_KEYS) {
-            state.burst.mark_multi_group();
+        if self.was_misrouted && self.work.has_trait(Traits::ANY_KEYS) {
+            state.batch.mark_multi_group();
         }
-        self.reply.take().or_else(|| Some(state.reply_to(self.shape, self.outcome.take()?)))
+        self.reply.take().or_else(|| Some(state.outcome_to_reply(self.shape, self.outcome.take()?)))
     }
 }

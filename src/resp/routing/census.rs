@@ -19,14 +19,14 @@ use sunstar_wire::resp::{Reader, Token};
 
 use super::atomic::AtomicJob;
 use super::commit::Coordination;
-use super::read_ahead::{ReadAhead, Window};
+use super::read_ahead::{ReadAhead, ReadAheadWindow};
 use super::state::MultiStep;
 use super::survey::LockAwareScan;
 use crate::connection::{Connection, Shape};
 use crate::plan::{ExecReply, Plan, Step, Steps, Work};
-use crate::protocol::{CallResult, Failure, UNREADABLE};
+use crate::protocol::{BAD_REPLY, CallResult, Failure};
 
-/// The longest reply in bytes that is read again atomically. It passes through the logs while all other clients wait.
+/// The largest scan reply, in bytes, to retry atomically. A retry passes through the logs and blocks all clients.
 const ATOMIC_RETRY_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) struct ConsistentScan<J> {
     fallback: Option<(Plan, Work)>,
     phase: Phase,
     /// The sum of the slots' version stamps before the scan. If it is unchanged afterwards, no key was added or removed.
-    start_sum: Option<u64>,
+    stamp_sum: Option<u64>,
     bytes: usize,
 }
 
@@ -47,7 +47,7 @@ enum Phase {
     Scanning,
     StampingAfter(ReadAhead<VersionStampSum>),
     Retrying(Box<AtomicJob>),
-    /// A read has failed, and the outcomes of the others do not matter.
+    /// One of the scan's reads has failed, so the outcomes of the remaining reads are ignored.
     Failed,
 }
 
@@ -68,17 +68,17 @@ impl<J: MultiStep> ConsistentScan<J> {
         } else {
             Phase::StampingBefore(VersionStampSum::begin(steps))
         };
-        Self { shared, scan, fallback: Some(repeat), phase, start_sum: None, bytes: 0 }
+        Self { shared, scan, fallback: Some(repeat), phase, stamp_sum: None, bytes: 0 }
     }
 
     /// Starts the next phase once the version stamps of all slots are read. `sum` is as in [`VersionStampSum`].
     fn end_stamping(&mut self, sum: Option<u64>, steps: &mut Steps<'_>) {
         self.fallback.take_if(|_| sum.is_none());
         if matches!(self.phase, Phase::StampingBefore(_)) {
-            (self.start_sum, self.phase) = (sum, Phase::Scanning);
+            (self.stamp_sum, self.phase) = (sum, Phase::Scanning);
             self.scan.send(steps);
-        } else if let Some((plan, work)) = self.fallback.take().filter(|_| sum != self.start_sum) {
-            let atomic = AtomicJob::begin(self.shared.clone(), plan, Shape::Reply, work, steps);
+        } else if let Some((plan, work)) = self.fallback.take().filter(|_| sum != self.stamp_sum) {
+            let atomic = AtomicJob::begin(self.shared.clone(), plan, Shape::Raw, work, steps);
             self.phase = Phase::Retrying(Box::new(atomic));
         }
     }
@@ -160,7 +160,7 @@ struct VersionStampSum(Option<u64>);
 impl VersionStampSum {
     fn begin(steps: &mut Steps<'_>) -> ReadAhead<Self> {
         request_version_stamp(Slot::default(), steps);
-        ReadAhead::new(Self(Some(0)), Window::All)
+        ReadAhead::new(Self(Some(0)), ReadAheadWindow::All)
     }
 }
 
@@ -170,7 +170,7 @@ impl MultiStep for VersionStampSum {
             self.0 = None;
             return Ok(());
         }
-        let (stamp, next) = decode_stamp(&outcome?).ok_or(UNREADABLE)?;
+        let (stamp, next) = decode_stamp(&outcome?).ok_or(BAD_REPLY)?;
         self.0 = self.0.map(|sum| sum.wrapping_add(stamp));
         if let Some(next) = next {
             request_version_stamp(next, steps);

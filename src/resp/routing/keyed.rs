@@ -10,7 +10,7 @@ use super::state::Router;
 use super::waiting::BlockingCommand;
 use crate::connection::{Connection, Shape};
 use crate::context::{Context, build_call, write_call_prefix};
-use crate::plan::{Call, Plan, Route, Summary, Traits, WaitAt, Work};
+use crate::plan::{CallKind, Plan, Route, Summary, Traits, WaitSite, Work};
 use crate::protocol::{Args, KeyError, Verdict, keys};
 
 /// The bytes that the prefix for `CLIENT NO-TOUCH` adds to a read's call.
@@ -57,15 +57,15 @@ impl Router {
         };
         let scope = state.mode().scope_of(called, state.modes.database);
         match plan.route {
-            Route::OneGroup(Call::Plain) if is_untouched => {
+            Route::OneGroup(CallKind::Plain) if is_untouched => {
                 send_no_touch_read(cx, state, called, args, plan, slot, scope)
             }
-            Route::OneGroup(Call::Plain) => {
-                send(cx, state, called, args, plan, scope, RoutingKey { key, slot })
+            Route::OneGroup(CallKind::Plain) => {
+                send_keyed(cx, state, called, args, plan, scope, RoutingKey { key, slot })
             }
             Route::LockedBatch => {
                 write_call_prefix(scope, called, &mut cx.calls.buffer);
-                enqueue(cx, state, called, args, plan, traits, RoutingKey { key, slot })
+                add_to_locked_batch(cx, state, called, args, plan, traits, RoutingKey { key, slot })
             }
             _ => self.run_buffered(cx, state, called, args, Some(plan)),
         }
@@ -87,12 +87,12 @@ impl Router {
         let scope = Scope::of(state.modes.database);
         match self.admit(cx, state, command, Summary { slots: &[slot], traits, size: args.size() })
         {
-            Ok(plan) => send(cx, state, command, args, plan, scope, RoutingKey { key, slot }),
+            Ok(plan) => send_keyed(cx, state, command, args, plan, scope, RoutingKey { key, slot }),
             Err(verdict) => verdict,
         }
     }
 
-    /// Begins a command that needs a buffer of its own. `admitted`: its plan, if it has one already.
+    /// Starts a command that must be copied into its own buffer. `admitted`: its plan, if it was planned already.
     #[inline(never)]
     fn run_buffered(
         &mut self,
@@ -102,18 +102,18 @@ impl Router {
         args: Args<'_>,
         admitted: Option<Plan>,
     ) -> Verdict {
-        let slots: Vec<_> = keys::of(called, args).map(Slot::of_key).collect();
+        let slots: Vec<_> = keys::find(called, args).map(Slot::of_key).collect();
         let traits = Traits::from_command(called, args)
             | Traits::from_slots(called, args, &slots)
             | Traits::RESUMED.only_if(state.prefetch.is_some());
         let mut head = Vec::new();
         write_call_prefix(Scope::of(state.modes.database), called, &mut head);
-        let work = Work::command(build_call(head, args.skip(1)), slots, traits);
+        let work = Work::single(build_call(head, args.skip(1)), slots, traits);
         match admitted.map_or_else(|| self.admit(cx, state, called, work.summary()), Ok) {
-            Ok(Plan { route: Route::Wait(WaitAt::Gateway), .. }) => {
+            Ok(Plan { route: Route::Wait(WaitSite::Gateway), .. }) => {
                 self.advance_wait(cx, state, &BlockingCommand::parse(state, called, args))
             }
-            Ok(plan) => self.begin(cx, state, called, Shape::Reply, plan, work),
+            Ok(plan) => self.begin(cx, state, called, Shape::Raw, plan, work),
             Err(verdict) => verdict,
         }
     }
@@ -122,7 +122,7 @@ impl Router {
 /// Puts a command in flight as a plain call, or as the native operation that does the same.
 #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
 #[inline(always)]
-fn send(
+fn send_keyed(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
@@ -153,12 +153,12 @@ fn send_no_touch_read(
     // An exclusive plain call is sent in chunks, and so runs in the log, where the `NO-TOUCH` prefix is unknown.
     cx.calls.buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
     let ticket = cx.submit_buffer(slot, args.skip(1), plan.access.mode);
-    cx.begin_plain_call(state, called, plan, Shape::Reply, ticket)
+    cx.begin_plain_call(state, called, plan, Shape::Raw, ticket)
 }
 
 /// Adds a keyed command to its connection's locked batch. The call's head is in `calls.buffer`.
 #[inline(never)]
-fn enqueue(
+fn add_to_locked_batch(
     cx: &Context,
     state: &mut Connection,
     called: &'static Command,
@@ -167,8 +167,8 @@ fn enqueue(
     traits: Traits,
     RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
-    let has_one_key = keys::of(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
-    let pending = state.begin_call(called, plan.access, Shape::Reply, cx.now);
+    let has_one_key = keys::find(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
+    let pending = state.begin_call(called, plan.access, Shape::Raw, cx.now);
     let may_log = !traits.contains(Traits::UNLOGGED);
     state.enqueue(pending, may_log, slot, has_one_key.then_some(key), |calls| {
         calls.extend_from_slice(&cx.calls.buffer);
@@ -181,7 +181,7 @@ fn enqueue(
 fn may_log_read(cx: &Context, state: &Connection, args: Args<'_>) -> bool {
     // A long command could not be retried if the log rejected it.
     !args.is_long()
-        && !state.burst.logged_reads.has_large_replies
+        && !state.batch.logged_reads.has_large_replies
         // A caching client's own earlier write would invalidate what it has just read.
         && state.tracking.is_none()
         // `CLIENT PAUSE WRITE` promises that clients add nothing to the log.

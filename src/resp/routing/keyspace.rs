@@ -29,7 +29,7 @@ impl Router {
         let traits = Traits::from_command(command, args) | Traits::KEYLESS;
         // All keyspace commands use slot 0 as their primary slot, so none of them locks another's primary.
         let call = build_call(keyspace_prefix(database), args);
-        let mut work = Work::command(call, vec![Slot::default()], traits);
+        let mut work = Work::single(call, vec![Slot::default()], traits);
         let plan = match self.admit(cx, state, command, work.summary()) {
             Ok(plan) => plan,
             Err(verdict) => return verdict,
@@ -48,7 +48,7 @@ impl Router {
             }
             Route::ValidatedRead(_) => {
                 work.traits.remove(Traits::WALKS);
-                let repeat = (self.plan(cx, state, work.summary()), work);
+                let repeat = (self.plan_work(cx, state, work.summary()), work);
                 let survey = LockAwareScan::new(job, cx.new_steps(state.mode(), database), ask);
                 let is_one_step = command.id == Id::DBSIZE && cx.is_single_group;
                 let census = ConsistentScan::begin(shared, survey, repeat, is_one_step, &mut steps);
@@ -57,11 +57,11 @@ impl Router {
             _ if command.has(Flags::PER_KEY) && !cx.rules.commits_without_limits() => {
                 let mut later = cx.new_steps(state.mode(), database);
                 ask(&mut later);
-                let atomic = AtomicJob::begin(shared, plan, Shape::Reply, work, &mut steps);
+                let atomic = AtomicJob::begin(shared, plan, Shape::Raw, work, &mut steps);
                 let flush = LegacyFlush::new(atomic, job, later.requests);
                 self.send_requests(cx, state, command, reach, flush, steps.requests)
             }
-            _ => self.begin(cx, state, command, Shape::Reply, plan, work),
+            _ => self.begin(cx, state, command, Shape::Raw, plan, work),
         }
     }
 }

@@ -9,16 +9,16 @@ use crate::protocol::{CallResult, Failure, Refusal};
 #[derive(Debug)]
 pub(super) struct LegacyFlush<J> {
     /// The atomic flush; `None` once it was refused and has released its locks.
-    atomic: Option<AtomicJob>,
-    stepwise: J,
+    atomic_job: Option<AtomicJob>,
+    per_slot_job: J,
     /// The first steps of the flush that goes slot by slot.
-    requests: Vec<Request>,
+    first_steps: Vec<Request>,
 }
 
 impl<J> LegacyFlush<J> {
-    /// `stepwise` flushes slot by slot, and `requests` are its first steps.
-    pub(super) const fn new(atomic: AtomicJob, stepwise: J, requests: Vec<Request>) -> Self {
-        Self { atomic: Some(atomic), stepwise, requests }
+    /// Creates the job from an atomic flush, a fallback that flushes slot by slot, and the fallback's first steps.
+    pub(super) const fn new(atomic: AtomicJob, per_slot_job: J, first_steps: Vec<Request>) -> Self {
+        Self { atomic_job: Some(atomic), per_slot_job, first_steps }
     }
 }
 
@@ -29,37 +29,37 @@ impl<J: MultiStep> MultiStep for LegacyFlush<J> {
         outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        let Some(atomic) = &mut self.atomic else {
-            return self.stepwise.take(step, outcome, steps);
+        let Some(atomic) = &mut self.atomic_job else {
+            return self.per_slot_job.take(step, outcome, steps);
         };
         atomic.take(step, outcome, steps)?;
         if is_too_large(atomic) && steps.in_flight == 0 && steps.last_request().is_none() {
-            self.atomic = None;
-            for Request { step, call, reads, .. } in self.requests.drain(..) {
-                steps.send(step, call, reads);
+            self.atomic_job = None;
+            for Request { step, call, is_read, .. } in self.first_steps.drain(..) {
+                steps.send(step, call, is_read);
             }
         }
         Ok(())
     }
 
     fn check_invariants(&self) {
-        self.atomic.iter().for_each(AtomicJob::check_invariants);
+        self.atomic_job.iter().for_each(AtomicJob::check_invariants);
     }
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        if let Some(atomic) = &mut self.atomic {
+        if let Some(atomic) = &mut self.atomic_job {
             atomic.review_outages(steps);
         }
     }
 
     fn has_reply(&self) -> bool {
-        self.atomic.as_ref().is_some_and(|it| it.has_reply() && !is_too_large(it))
+        self.atomic_job.as_ref().is_some_and(|it| it.has_reply() && !is_too_large(it))
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        match &mut self.atomic {
+        match &mut self.atomic_job {
             Some(atomic) => atomic.finish(state),
-            None => self.stepwise.finish(state),
+            None => self.per_slot_job.finish(state),
         }
     }
 }

@@ -7,20 +7,20 @@ use sunstar_base::Micros;
 use super::commit::{BatchEvents, Commit, JoinPolicy, Resource, SharedBatch};
 use super::state::{MultiStep, Router};
 use crate::context::Context;
-use crate::node::Mode;
+use crate::node::RedisMode;
 use crate::plan::{Step, Steps};
 use crate::protocol::{CallResult, Failure, Refusal};
 
 /// How often a core deletes its commit decision records, in one batch. Individually, each would cost a disk write.
 const CLEANUP_PERIOD: Micros = Micros::from_millis(20);
 
-/// The commit of a batch. It goes on after its decision, to release its locks.
+/// The shared commit of a batch of transactions. It keeps running after its decision, to release its locks.
 #[derive(Debug)]
 struct BatchCommit {
     commit: Commit,
     batch: SharedBatch,
     events: Rc<BatchEvents>,
-    /// The keys and pipelines of the batch's members, from the decision until the locks are released.
+    /// The keys and pipelines that the batch's transactions still lock; filled in once the commit is decided.
     locks: Vec<Resource>,
     /// The batch's members have their outcomes.
     is_decided: bool,
@@ -29,10 +29,10 @@ struct BatchCommit {
 impl Router {
     /// Answers the transactions of decided batches, and starts the batches that are ready.
     pub(crate) fn send_merged(&mut self, cx: &mut Context) {
-        for batch in self.merger.events.stalled.take() {
+        for batch in self.merger.events.stalled_batches.take() {
             self.merger.suspend(&mut batch.borrow_mut());
         }
-        for (batch, outcome) in self.merger.events.decided.take() {
+        for (batch, outcome) in self.merger.events.decided_batches.take() {
             let is_committed = outcome.is_ok();
             let members = self.merger.finish_batch(cx, batch, outcome);
             // The commit has counted one transaction; each further member counts as another.
@@ -46,12 +46,12 @@ impl Router {
         for shared in self.merger.take_batches(cx.now) {
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) =
-                (cx.new_steps(Mode::Plain, 0), batch.slots().collect::<Vec<_>>());
+                (cx.new_steps(RedisMode::Plain, 0), batch.slots().collect::<Vec<_>>());
             let commit = Commit::begin(
                 self.coordination.clone(),
                 batch.take_call().expect("it is new"),
-                (&slots, batch.primary),
-                (batch.commit_method, batch.origin()),
+                (&slots, batch.primary_slot),
+                (batch.commit_method, batch.commit_clients()),
                 &mut steps,
             );
             drop(batch);
@@ -65,12 +65,12 @@ impl Router {
 }
 
 impl BatchCommit {
-    /// Hands the members back to the merger with the commit's outcome, unless that was done before.
+    /// Passes the batch's transactions and the commit's outcome to the `CommitMerger`. Later calls do nothing.
     fn decide(&mut self, outcome: CallResult) {
         if !std::mem::replace(&mut self.is_decided, true) {
             let batch = self.batch.take();
             self.locks.extend(batch.resources());
-            self.events.decided.borrow_mut().push((batch, outcome));
+            self.events.decided_batches.borrow_mut().push((batch, outcome));
         }
     }
 
@@ -78,7 +78,7 @@ impl BatchCommit {
     fn absorb_new_members(&mut self) {
         let mut batch = self.batch.borrow_mut();
         if let Some(call) = batch.take_call() {
-            self.commit.extend(call, &batch.slots().collect::<Vec<_>>());
+            self.commit.replace_call(call, &batch.slots().collect::<Vec<_>>());
         }
     }
 
@@ -88,11 +88,11 @@ impl BatchCommit {
             && self.commit.maybe_abandon(steps)
         {
             self.decide(Err(Refusal::BatchFailed.into()));
-            self.events.released.borrow_mut().append(&mut self.locks);
+            self.events.released_resources.borrow_mut().append(&mut self.locks);
         }
     }
 
-    /// Reports to the merger what the commit's new phase means for other work on its keys.
+    /// Reports the commit's progress, such as a stall or released locks, for other transactions that need its keys.
     fn update_merger(&mut self) {
         let is_stalled = self.commit.is_stalled();
         if is_stalled && self.batch.borrow().is_shared() {
@@ -100,15 +100,15 @@ impl BatchCommit {
             self.commit.give_up();
             self.decide(Err(Refusal::BatchFailed.into()));
         } else if is_stalled && !self.batch.borrow().is_suspended {
-            self.events.stalled.borrow_mut().push(self.batch.clone());
+            self.events.stalled_batches.borrow_mut().push(self.batch.clone());
         }
         if is_stalled || self.commit.has_released_locks() {
-            self.events.released.borrow_mut().append(&mut self.locks);
+            self.events.released_resources.borrow_mut().append(&mut self.locks);
         }
         let is_open = self.commit.is_about_to_retry() && !self.batch.borrow().is_suspended;
         self.batch.borrow_mut().join_policy =
             if is_open { JoinPolicy::CompatibleOnly } else { JoinPolicy::Closed };
-        let is_delayed = self.batch.borrow_mut().pooling.as_mut().is_some_and(|party| {
+        let is_delayed = self.batch.borrow_mut().pool_state.as_mut().is_some_and(|party| {
             party.has_restarted |= self.commit.is_about_to_retry();
             !self.commit.has_never_waited() && std::mem::take(&mut party.counts_toward_limit)
         });
@@ -142,7 +142,7 @@ impl MultiStep for BatchCommit {
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
         self.absorb_new_members();
-        self.commit.review_outages(steps);
+        self.commit.handle_outages(steps);
         self.maybe_split(steps);
         self.update_merger();
     }

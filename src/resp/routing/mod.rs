@@ -34,7 +34,7 @@ mod survey;
 mod waiting;
 
 pub(crate) use keyspace::keyspace_prefix;
-pub(crate) use read_ahead::{NO_PREFETCH, ReadAhead, Window};
+pub(crate) use read_ahead::{NO_PREFETCH_TAG, ReadAhead, ReadAheadWindow};
 pub(crate) use registry::{READ, WRITE};
 pub(crate) use scripts::ScriptCall;
 pub(crate) use state::{MultiStep, Router};

@@ -44,18 +44,18 @@ impl Router {
         let pending = state.begin_call(command, reach.into(), Shape::Ok, cx.now);
         let number = self.next_job_id;
         self.next_job_id += 1;
-        let (database, batch_len) = (state.modes.database, state.burst.accessed.len());
+        let (database, batch_len) = (state.modes.database, state.batch.used_slots.len());
         let (mode, is_answered) = (state.mode(), false);
         let mut in_flight =
             RunningJob { mode, database, is_answered, batch_len, ..RunningJob::new(job, pending) };
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
         if in_flight.pending_steps == 0 {
             let reply = in_flight.finish(state);
-            cx.outbox.ready.extend(state.prefetch.is_some().then_some(state.id));
-            state.complete_with(pending.index, pending.silent, reply);
+            cx.outbox.runnable.extend(state.prefetch.is_some().then_some(state.id));
+            state.complete_with(pending.index, pending.no_reply, reply);
             return Verdict::Done;
         }
-        self.multi_steps.insert(number, in_flight);
+        self.running_jobs.insert(number, in_flight);
         Verdict::InFlight
     }
 
@@ -70,7 +70,7 @@ impl Router {
         self.next_job_id += 1;
         let mut in_flight = RunningJob::new(job, pending);
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
-        self.multi_steps.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
+        self.running_jobs.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
     }
 
     /// Handles the outcome of a step, and answers the multi-step command as soon as it has a reply.
@@ -82,7 +82,7 @@ impl Router {
         outcome: CallResult,
         pending: Pending,
     ) {
-        let in_flight = self.multi_steps.remove(&number);
+        let in_flight = self.running_jobs.remove(&number);
         let mut in_flight = in_flight
             .or_else(|| self.promote_script(number, step, pending))
             .expect("a step is awaited");
@@ -90,7 +90,7 @@ impl Router {
         let mut steps = cx.new_steps(in_flight.mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
         let is_tracking = state.is_some_and(|state| state.tracking.is_some());
-        let burst = state.map(|state| &state.burst.accessed);
+        let burst = state.map(|state| &state.batch.used_slots);
         steps.has_later_command = burst.is_some_and(|burst| burst.len() > in_flight.batch_len);
         steps.in_flight = in_flight.pending_steps;
         in_flight.handle(step, outcome, &mut steps);
@@ -109,13 +109,13 @@ impl Router {
         if is_tracking && in_flight.is_answered {
             track_remaining_steps(cx, &pending, number, in_flight.pending_steps);
         }
-        self.multi_steps.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
+        self.running_jobs.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
     }
 
     /// Makes transactions release their locks if they wait for a group that seems down, or delay unrelated transactions.
     #[cold]
-    pub(crate) fn review_outages(&mut self, cx: &mut Context) {
-        let mut multi_steps = std::mem::take(&mut self.multi_steps);
+    pub(crate) fn handle_outages(&mut self, cx: &mut Context) {
+        let mut multi_steps = std::mem::take(&mut self.running_jobs);
         for (&number, in_flight) in &mut multi_steps {
             let (mut steps, pending) =
                 (cx.new_steps(in_flight.mode, in_flight.database), in_flight.pending);
@@ -124,7 +124,7 @@ impl Router {
             let requests = steps.requests;
             self.submit_steps(cx, in_flight, number, requests, pending);
         }
-        self.multi_steps = multi_steps;
+        self.running_jobs = multi_steps;
     }
 
     /// When the next delayed step is due, or the next timeout of the sequencer or the merger.
@@ -138,12 +138,11 @@ impl Router {
             .min()
     }
 
-    /// Sends the delayed steps that are due.
     pub(crate) fn send_delayed(&mut self, cx: &mut Context) {
         while let Some(due) = self.delayed_steps.first_entry().filter(|it| *it.key() <= cx.now) {
             for (number, request, pending) in due.remove() {
                 let step = request.step;
-                if let Err(error) = submit(cx, number, request, pending) {
+                if let Err(error) = submit_request(cx, number, request, pending) {
                     self.handle_step(cx, number, step, Err(error), pending);
                 }
             }
@@ -168,7 +167,7 @@ impl Router {
                     .entry(cx.now + request.delay)
                     .or_default()
                     .push((number, request, pending));
-            } else if let Err(error) = submit(cx, number, request, pending) {
+            } else if let Err(error) = submit_request(cx, number, request, pending) {
                 let mut steps = cx.new_steps(in_flight.mode, in_flight.database);
                 steps.in_flight = in_flight.pending_steps + requests.len();
                 in_flight.handle(step, Err(error), &mut steps);
@@ -185,28 +184,28 @@ fn track_remaining_steps(cx: &mut Context, pending: &Pending, number: u64, await
     let state = cx.connections.get_mut(pending.connection);
     let Some(writes) = state.and_then(Connection::own_writes) else { return };
     if awaited > 0 {
-        writes.unfinished.insert(number);
-    } else if writes.unfinished.remove(&number) {
-        cx.outbox.at_barrier.push(pending.connection);
+        writes.unfinished_jobs.insert(number);
+    } else if writes.unfinished_jobs.remove(&number) {
+        cx.outbox.awaiting_invalidations.push(pending.connection);
     }
 }
 
-fn submit(
+fn submit_request(
     cx: &mut Context,
-    number: u64,
+    job_id: u64,
     request: Request,
     pending: Pending,
 ) -> Result<(), Failure> {
-    let Request { step, call, reads, sources, .. } = request;
+    let Request { step, call, is_read, sources, .. } = request;
     if call.is_empty() {
         return Err(Refusal::TimerOnly.into());
     }
-    let ticket = cx.submit_call(step.slot, call, reads)?;
+    let ticket = cx.submit_call(step.slot, call, is_read)?;
     for source in sources {
         cx.attach_script_source(ticket, &source);
     }
-    let access = if reads { AccessMode::Read } else { AccessMode::Write }.on(step.slot);
-    cx.put_in_flight(ticket, Pending { shape: Shape::Step { number, step }, access, ..pending });
+    let access = if is_read { AccessMode::Read } else { AccessMode::Write }.on_slot(step.slot);
+    cx.put_in_flight(ticket, Pending { shape: Shape::Step { job_id, step }, access, ..pending });
     Ok(())
 }
 
@@ -216,19 +215,24 @@ fn answer_client(
     in_flight: &mut RunningJob,
     pending: &Pending,
 ) -> Option<PopReply> {
-    let (at, took) = (cx.wall_time(), cx.now.since(pending.start));
+    let (end, elapsed) = (cx.wall_time(), cx.now.since(pending.start));
     let mut state = cx.connections.take_out(pending.connection)?;
     let reply = in_flight.finish(&mut state);
-    if let Some(popped) = state.prefetch.as_mut().and_then(|it| it.popped.take()) {
+    if let Some(popped) = state.prefetch.as_mut().and_then(|it| it.pop_reply.take()) {
         state.blocking.last_pop_slot = popped.source_slot();
         cx.connections.put_back(state);
         return Some(popped);
     }
-    state.complete_with(pending.index, pending.silent, reply);
+    state.complete_with(pending.index, pending.no_reply, reply);
     if state.prefetch.is_none() {
-        cx.stats.complete(&mut state, pending.index, pending.command, Timing { at, took });
+        cx.stats.record_completed(
+            &mut state,
+            pending.index,
+            pending.command,
+            Timing { end, elapsed },
+        );
     }
     cx.connections.put_back(state);
-    cx.resume(pending.connection);
+    cx.resume_connection(pending.connection);
     None
 }

@@ -14,11 +14,11 @@ use crate::plan::{ExecReply, Request, Step, Steps};
 use crate::protocol::{CallResult, Failure};
 
 /// The [`Step::tag`] of a read that must not be repeated ahead for other slots. All other reads must use the same call.
-pub(crate) const NO_PREFETCH: u32 = u32::MAX;
+pub(crate) const NO_PREFETCH_TAG: u32 = u32::MAX;
 
 /// The maximum number of slot ranges that are read ahead.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Window {
+pub(crate) enum ReadAheadWindow {
     /// Read all ranges ahead; for short responses that are all needed.
     All,
     /// Read this many ranges ahead; for long responses, which take memory until they are consumed.
@@ -27,41 +27,40 @@ pub(crate) enum Window {
     Growing,
 }
 
-/// Wraps a command that has one read in flight at a time. Its first read goes alone, and often is the only one.
+/// Prefetches slot ranges for a command that reads one at a time. The first read, often the only one, is sent alone.
 #[derive(Debug)]
 pub(crate) struct ReadAhead<J> {
     pub(super) job: J,
-    window: Window,
+    window: ReadAheadWindow,
     /// The reads that `job` has not asked for yet, with their outcomes once those have come.
     reads: BTreeMap<Slot, Option<CallResult>>,
     /// The slot that `job` has asked for last.
-    position: Slot,
+    wanted_slot: Slot,
     /// The last slot that was read ahead; `None` if no slot range follows.
     last_slot: Option<Slot>,
-    /// How many outcomes `job` has taken.
     consumed: usize,
     /// Whether `job` has ended, perhaps by an error.
     is_done: bool,
 }
 
 impl<J> ReadAhead<J> {
-    pub(crate) fn new(job: J, window: Window) -> Self {
-        let (reads, position, consumed, is_done) = Default::default();
-        Self { job, window, reads, position, last_slot: Some(position), consumed, is_done }
+    pub(crate) fn new(job: J, window: ReadAheadWindow) -> Self {
+        let (reads, wanted_slot, consumed, is_done) = Default::default();
+        Self { job, window, reads, wanted_slot, last_slot: Some(wanted_slot), consumed, is_done }
     }
 
     /// Repeats the command's `request` for the following slot ranges, until the window is full.
     fn fill_window(&mut self, request: &Request, steps: &mut Steps<'_>) {
         let slot = request.step.slot;
-        let has_wrapped = slot < std::mem::replace(&mut self.position, slot);
+        let has_wrapped = slot < std::mem::replace(&mut self.wanted_slot, slot);
         self.last_slot =
             if has_wrapped { Some(slot) } else { self.last_slot.map(|it| it.max(slot)) };
         self.reads.extract_if(..slot, |_, outcome| outcome.is_some()).for_each(drop);
         let window = match self.window {
-            Window::All => SLOT_COUNT.into(),
-            Window::Fixed(_) if steps.free_budget == 0 => 0,
-            Window::Fixed(runs) => runs,
-            Window::Growing => self.consumed - 1,
+            ReadAheadWindow::All => SLOT_COUNT.into(),
+            ReadAheadWindow::Fixed(_) if steps.free_budget == 0 => 0,
+            ReadAheadWindow::Fixed(runs) => runs,
+            ReadAheadWindow::Growing => self.consumed - 1,
         };
         while let Some(last) = self.last_slot.filter(|_| self.reads.len() < window) {
             self.last_slot = steps.next_slot_range(last);
@@ -80,7 +79,7 @@ impl<J: MultiStep> MultiStep for ReadAhead<J> {
         outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        if let Some(kept) = self.reads.get_mut(&step.slot).filter(|_| step.tag != NO_PREFETCH) {
+        if let Some(kept) = self.reads.get_mut(&step.slot).filter(|_| step.tag != NO_PREFETCH_TAG) {
             *kept = Some(outcome);
             return Ok(());
         }
@@ -91,7 +90,7 @@ impl<J: MultiStep> MultiStep for ReadAhead<J> {
             let result = self.job.take(step, outcome, steps);
             self.is_done = steps.requests.len() == before;
             result?;
-            let is_repeatable = |it: &mut Request| !self.is_done && it.step.tag != NO_PREFETCH;
+            let is_repeatable = |it: &mut Request| !self.is_done && it.step.tag != NO_PREFETCH_TAG;
             let Some(request) = steps.requests.pop_if(is_repeatable) else { break };
             let read = self.reads.remove(&request.step.slot);
             self.fill_window(&request, steps);

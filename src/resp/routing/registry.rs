@@ -15,7 +15,7 @@ pub(crate) const WRITE: &[u8] = b"REGISTRY";
 
 #[derive(Debug)]
 pub(crate) struct RegistryCall {
-    /// Whether the outcome is the command's reply. Otherwise it is left in the connection's `Prefetch`.
+    /// Whether the script registry's response is the client's reply, instead of being stored in `Prefetch`.
     answers_client: bool,
     outcome: Option<CallResult>,
 }
@@ -33,7 +33,7 @@ impl Router {
     }
 
     /// Asks the registry for a string. Returns `EarlyExit::Wait` first, and the reply when the command is executed again.
-    pub(crate) fn consult_registry(
+    pub(crate) fn fetch_from_registry(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -46,7 +46,7 @@ impl Router {
                 None
             });
         }
-        if state.accepts(AccessMode::Exclusive) {
+        if state.accepts_access(AccessMode::Exclusive) {
             self.call_registry(cx, state, words, false);
         }
         Err(EarlyExit::Wait)
@@ -76,7 +76,7 @@ impl MultiStep for RegistryCall {
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         let outcome = self.outcome.take()?;
         if self.answers_client {
-            return Some(state.reply_to(Shape::Reply, outcome));
+            return Some(state.outcome_to_reply(Shape::Raw, outcome));
         }
         state.prefetch.get_or_insert_default().outcome = Some(outcome.map(|it| it.to_vec()));
         None

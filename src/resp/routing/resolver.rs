@@ -10,7 +10,7 @@ use sunstar_txn::Unfinished;
 use super::commit::Commit;
 use super::state::{MultiStep, Router, UnfinishedTxn};
 use crate::context::Context;
-use crate::node::Mode;
+use crate::node::RedisMode;
 use crate::plan::{Step, Steps};
 use crate::protocol::{CallResult, Failure};
 
@@ -46,7 +46,7 @@ impl Router {
                     .is_none_or(|at| cx.now.since(at) >= RETRY_BACKOFF.after_failing(age))
             {
                 sighting.last_tried = Some(cx.now);
-                let mut steps = cx.new_steps(Mode::Plain, 0);
+                let mut steps = cx.new_steps(RedisMode::Plain, 0);
                 let job =
                     AbandonedTxnJob(Commit::take_over(self.coordination.clone(), left, &mut steps));
                 let requests = steps.requests;

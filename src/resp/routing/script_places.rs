@@ -5,7 +5,7 @@ use std::rc::Rc;
 use sunstar_base::Slot;
 use sunstar_txn::Step as Kind;
 
-use crate::node::Mode;
+use crate::node::RedisMode;
 use crate::plan::{Plan, ScriptSource, Step};
 
 /// The maximum number of entries that are kept while no script is in flight.
@@ -18,14 +18,14 @@ const BUFFER_KEPT_MAX: usize = 1 << 10;
 #[derive(Debug)]
 pub(crate) struct LocalScripts {
     pub(super) entries: Vec<ScriptEntry>,
-    free: Vec<u32>,
+    free_entries: Vec<u32>,
     /// The encoded prefix `CROSS LOCAL`, which makes a group undo the call if it needs another group.
     pub(super) call_prefix: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ScriptEntry {
-    pub(super) sent: Option<SentScript>,
+    pub(super) sent_script: Option<SentScript>,
     /// The script's call, as it was submitted.
     pub(super) call: Vec<u8>,
     /// The slots of the script's declared keys.
@@ -41,24 +41,24 @@ pub(super) struct SentScript {
     /// The offset in `ScriptEntry::call` at which the script's own call begins, after the prefixes.
     pub(super) call_offset: usize,
     pub(super) plan: Plan,
-    pub(super) mode: Mode,
+    pub(super) redis_mode: RedisMode,
     pub(super) database: u8,
     pub(super) batch_len: usize,
 }
 
 impl Default for LocalScripts {
     fn default() -> Self {
-        Self { entries: Vec::new(), free: Vec::new(), call_prefix: Kind::Local.head() }
+        Self { entries: Vec::new(), free_entries: Vec::new(), call_prefix: Kind::Local.head() }
     }
 }
 
 impl LocalScripts {
     pub(super) const fn is_empty(&self) -> bool {
-        self.free.len() == self.entries.len()
+        self.free_entries.len() == self.entries.len()
     }
 
     pub(super) fn reserve(&mut self) -> u32 {
-        self.free.pop().unwrap_or_else(|| {
+        self.free_entries.pop().unwrap_or_else(|| {
             self.entries.push(ScriptEntry::default());
             u32::try_from(self.entries.len() - 1).expect("far fewer calls are in flight")
         })
@@ -67,18 +67,18 @@ impl LocalScripts {
     /// Returns the entry of the script that this step belongs to, or `None` for a step of another multi-step command.
     pub(super) fn find(&mut self, number: u64, step: Step) -> Option<&mut ScriptEntry> {
         let place = self.entries.get_mut(step.tag as usize)?;
-        place.sent.as_ref().is_some_and(|sent| sent.job_id == number).then_some(place)
+        place.sent_script.as_ref().is_some_and(|sent| sent.job_id == number).then_some(place)
     }
 
     pub(super) fn release(&mut self, index: u32) {
         let place = &mut self.entries[index as usize];
-        place.sent = None;
+        place.sent_script = None;
         if place.call.capacity().max(size_of::<Slot>() * place.slots.capacity()) > BUFFER_KEPT_MAX {
             *place = ScriptEntry::default();
         }
-        self.free.push(index);
+        self.free_entries.push(index);
         if self.is_empty() && self.entries.len() > IDLE_ENTRIES_MAX {
-            (self.entries, self.free) = Default::default();
+            (self.entries, self.free_entries) = Default::default();
         }
     }
 }

@@ -23,7 +23,7 @@ use super::state::{Router, RunningJob};
 use crate::connection::{Connection, Pending, Shape};
 use crate::context::{Context, build_call};
 use crate::plan::{
-    AccessMode, Call, Plan, Route, ScriptSource, Step, Summary, Traits, Work, is_one_slot,
+    AccessMode, CallKind, Plan, Route, ScriptSource, Step, Summary, Traits, Work, is_one_slot,
 };
 use crate::protocol::{Args, Verdict};
 
@@ -53,7 +53,7 @@ impl Router {
         };
         let is_short = !plan.is_exclusive && !args.is_long();
         match plan.route {
-            Route::OneGroup(Call::Plain) if is_short => {
+            Route::OneGroup(CallKind::Plain) if is_short => {
                 if let Some(source) = &source {
                     cx.calls.buffer.splice(..0, source.hash_prefix().iter().copied());
                 }
@@ -61,18 +61,18 @@ impl Router {
                 if let (Ok(ticket), Some(source)) = (&ticket, &source) {
                     cx.attach_script_source(*ticket, source);
                 }
-                cx.begin_plain_call(state, command, plan, Shape::Reply, ticket)
+                cx.begin_plain_call(state, command, plan, Shape::Raw, ticket)
             }
             // Caching clients and commands that prefetch need a multi-step command, so they cannot use this fast path.
-            Route::OneGroup(Call::Tentative { .. })
+            Route::OneGroup(CallKind::Tentative { .. })
                 if is_short && state.tracking.is_none() && state.prefetch.is_none() =>
             {
                 self.send_tentative(cx, state, ScriptCall { command, source, args }, plan, slots)
             }
             _ => {
                 let call = build_call(cx.calls.buffer.clone(), args);
-                let work = Work::command(call, slots.to_vec(), traits).with_source(source);
-                self.begin(cx, state, command, Shape::Reply, plan, work)
+                let work = Work::single(call, slots.to_vec(), traits).with_source(source);
+                self.begin(cx, state, command, Shape::Raw, plan, work)
             }
         }
     }
@@ -106,18 +106,18 @@ impl Router {
             cx.attach_script_source(ticket, source);
         }
 
-        let (number, step) = (self.next_job_id, Step { slot, tag });
+        let (job_id, step) = (self.next_job_id, Step { slot, tag });
         self.next_job_id += 1;
-        let pending = state.begin_call(command, plan.access, Shape::Step { number, step }, cx.now);
-        cx.put_in_flight(ticket, Pending { access: way.on(slot), ..pending });
-        place.sent = Some(SentScript {
-            job_id: number,
+        let pending = state.begin_call(command, plan.access, Shape::Step { job_id, step }, cx.now);
+        cx.put_in_flight(ticket, Pending { access: way.on_slot(slot), ..pending });
+        place.sent_script = Some(SentScript {
+            job_id,
             source,
             call_offset,
             plan,
-            mode: state.mode(),
+            redis_mode: state.mode(),
             database: state.modes.database,
-            batch_len: state.burst.accessed.len(),
+            batch_len: state.batch.used_slots.len(),
         });
         Verdict::InFlight
     }
@@ -125,22 +125,22 @@ impl Router {
     /// If one group has run a script by itself, rewrites the outcome into that of a plain call.
     #[inline]
     pub(crate) fn maybe_end_script(&mut self, pending: &mut Pending, outcome: &mut Outcome<'_>) {
-        if let Shape::Step { number, step } = pending.shape
-            && let Some(ScriptEntry { sent: Some(SentScript { plan, .. }), .. }) =
-                self.local_scripts.find(number, step)
+        if let Shape::Step { job_id, step } = pending.shape
+            && let Some(ScriptEntry { sent_script: Some(SentScript { plan, .. }), .. }) =
+                self.local_scripts.find(job_id, step)
             && let Outcome::Applied(applied) = outcome
             && let Some(Answer::Committed(_, reply)) = Answer::read(applied.value)
         {
             applied.value = reply;
-            (pending.shape, pending.access) = (Shape::Reply, plan.access);
+            (pending.shape, pending.access) = (Shape::Raw, plan.access);
             self.local_scripts.release(step.tag);
         }
     }
 
-    /// Whether a command that began by `time` is still in flight, and may be running a script across groups or go on to do so.
+    /// Whether a command that started by `time` is still in flight, and may run a cross-group script now or later.
     pub(crate) fn has_script_from(&self, cx: &Context, time: Time) -> bool {
-        let unanswered = self.multi_steps.values().filter(|it| !it.is_answered);
-        // A script on the fast path is not in `multi_steps` yet, so look for its call too.
+        let unanswered = self.running_jobs.values().filter(|it| !it.is_answered);
+        // A script on the fast path is not in `running_jobs` yet, so look for its call too.
         let steps = cx.calls.pending.iter().flatten();
         let steps = steps.filter(|it| matches!(it.shape, Shape::Step { .. }));
         unanswered.map(|it| &it.pending).chain(steps).any(|it| {
@@ -156,14 +156,15 @@ impl Router {
         step: Step,
         pending: Pending,
     ) -> Option<RunningJob> {
-        let ScriptEntry { sent, mut call, slots } =
+        let ScriptEntry { sent_script, mut call, slots } =
             std::mem::take(self.local_scripts.find(number, step)?);
         self.local_scripts.release(step.tag);
-        let SentScript { source, call_offset, plan, mode, database, batch_len, .. } = sent?;
+        let SentScript { source, call_offset, plan, redis_mode: mode, database, batch_len, .. } =
+            sent_script?;
         call.drain(..call_offset);
         let traits = Traits::ANY_KEYS | Traits::READS.only_if(plan.access.mode == AccessMode::Read);
-        let work = Work::command(call.into(), slots, traits).with_source(source);
-        let job = AtomicJob::already_sent(self.coordination.clone(), plan, Shape::Reply, work);
+        let work = Work::single(call.into(), slots, traits).with_source(source);
+        let job = AtomicJob::already_sent(self.coordination.clone(), plan, Shape::Raw, work);
         Some(RunningJob {
             mode,
             database,

@@ -11,31 +11,31 @@ use sunstar_txn::{Answer, Step as Kind};
 
 use crate::plan::{SplitCommand, Step, Steps, Traits, Work};
 use crate::planted::{PlantedBug, is_planted};
-use crate::protocol::{CallResult, Failure, Rope, Shared, UNREADABLE};
+use crate::protocol::{BAD_REPLY, CallResult, Failure, Rope, SharedBytes};
 
 /// The number of lock-free attempts before the read falls back to a commit, which locks the keys.
 const TRIES_MAX: u32 = 3;
 
-/// Roughly the most bytes of keys in one read; `WINDOW` limits all reads in flight. Each read has a full timeout.
+/// The approximate limits on key bytes in one read, and in all reads in flight. Each read has a full timeout.
 const READ_BYTES_MAX: usize = 512 << 10;
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
-/// Two rounds of reads, each with one call for each group, or several if its keys are many.
+/// A lock-free cross-group read in two rounds. Each round sends one call per group, or several for many keys.
 #[derive(Debug, Default)]
 pub(super) struct StampedRead {
     /// The read split into per-group calls, which merges the replies of the first round.
-    split: SplitCommand,
+    split_command: SplitCommand,
     /// The call and version stamp of each part of the read, keyed by one of its slots.
-    parts: BTreeMap<Slot, (Rope, u64)>,
-    /// The parts of this round that are not sent yet, and the bytes of those in flight.
-    unsent: Vec<Slot>,
+    calls_and_stamps: BTreeMap<Slot, (Rope, u64)>,
+    /// The calls of the current round that are not sent yet, each identified by one of its slots.
+    unsent_slots: Vec<Slot>,
     in_flight_bytes: usize,
     reply_bytes: usize,
     is_second_round: bool,
     has_changed: bool,
     /// The span of time in which no key that the second round has found expires.
-    validity: Validity,
-    /// A group lacks one of the slots.
+    expiry_free_span: Validity,
+    /// Whether a group has reported that it does not own one of the read's slots.
     slot_has_moved: bool,
     error: Option<Failure>,
     tries: u32,
@@ -49,15 +49,17 @@ pub(super) enum ReadOutcome {
 }
 
 impl StampedRead {
-    /// Sends the first round; `None` if a part is too long for a read.
+    /// Sends the first round of reads; `None` if one of its calls is too long for a frame.
     pub(super) fn begin(work: &Work, steps: &mut Steps<'_>) -> Option<Self> {
-        let by_part = Work::command(work.calls.clone(), assign_parts(work, steps), Traits::READS);
-        let mut split = SplitCommand::new(&by_part)?;
-        let parts = split.take_calls().map(|(slot, call)| (slot, (call, 0))).collect();
-        let mut read = Self { split, parts, ..Self::default() };
+        let by_part = Work::single(work.calls.clone(), partition_keys(work, steps), Traits::READS);
+        let mut split_command = SplitCommand::new(&by_part)?;
+        let calls_and_stamps =
+            split_command.take_calls().map(|(slot, call)| (slot, (call, 0))).collect();
+        let mut read = Self { split_command, calls_and_stamps, ..Self::default() };
         // A longer call would be sent in chunks and run in the log, which returns no version stamp.
         let head = Kind::Stamp.head().len();
-        if read.parts.values().any(|(call, _)| head + call.len() > steps.call_bytes_max) {
+        if read.calls_and_stamps.values().any(|(call, _)| head + call.len() > steps.call_bytes_max)
+        {
             return None;
         }
         read.begin_round(steps);
@@ -74,10 +76,10 @@ impl StampedRead {
     ) -> Option<ReadOutcome> {
         let outcome = outcome.and_then(|reply| steps.account_reply(reply, &mut self.reply_bytes));
         if let Some(reply) = self.record_outcome(step.slot, outcome) {
-            self.split.handle_outcome(step, Ok(reply), steps);
+            self.split_command.handle_outcome(step, Ok(reply), steps);
         }
         if self.error.is_none() {
-            self.send(steps);
+            self.send_reads(steps);
         }
         if self.in_flight_bytes > 0 {
             return None;
@@ -92,7 +94,7 @@ impl StampedRead {
             let Some(again) = again.flatten() else { return Some(ReadOutcome::NeedsCommit) };
             *self = Self { tries, ..again };
         } else if self.is_second_round {
-            let joined = std::mem::take(&mut self.split).join();
+            let joined = std::mem::take(&mut self.split_command).into_replies();
             return Some(ReadOutcome::Replied(joined.map(|mut replies| replies.swap_remove(0))));
         } else {
             self.is_second_round = true;
@@ -104,20 +106,21 @@ impl StampedRead {
     /// Whether clock skew may make the read inconsistent: a key was found that had expired by the clock of a group that
     /// reported a key missing. The read does not wait for clocks that are far apart.
     const fn has_expiry_skew(&self) -> bool {
-        self.validity.has_lapsed() && self.validity.locked_at - self.validity.expiry <= SKEW_MAX_MS
+        self.expiry_free_span.has_lapsed()
+            && self.expiry_free_span.locked_at - self.expiry_free_span.expiry <= SKEW_MAX_MS
     }
 
     fn begin_round(&mut self, steps: &mut Steps<'_>) {
-        self.unsent = self.parts.keys().rev().copied().collect();
-        self.send(steps);
+        self.unsent_slots = self.calls_and_stamps.keys().rev().copied().collect();
+        self.send_reads(steps);
     }
 
-    fn send(&mut self, steps: &mut Steps<'_>) {
+    fn send_reads(&mut self, steps: &mut Steps<'_>) {
         let kind = if self.is_second_round { Kind::Stamp } else { Kind::Peek };
         while self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
-            && let Some(slot) = self.unsent.pop()
+            && let Some(slot) = self.unsent_slots.pop()
         {
-            let (part, _) = &self.parts[&slot];
+            let (part, _) = &self.calls_and_stamps[&slot];
             self.in_flight_bytes += part.len();
             let mut call = Rope::from(kind.head());
             call.append(part);
@@ -126,32 +129,33 @@ impl StampedRead {
     }
 
     /// Records the outcome of one part of the read. In the first round, returns its values.
-    fn record_outcome(&mut self, slot: Slot, outcome: CallResult) -> Option<Shared> {
-        self.in_flight_bytes -= self.parts[&slot].0.len();
+    fn record_outcome(&mut self, slot: Slot, outcome: CallResult) -> Option<SharedBytes> {
+        self.in_flight_bytes -= self.calls_and_stamps[&slot].0.len();
         let fail = |error: Failure| {
             self.slot_has_moved |= error.is_unknown_call();
             self.error = self.error.take().or(Some(error).filter(|it| !it.is_unknown_call()));
         };
         let bytes = outcome.map_err(fail).ok()?;
-        let (_, known) = self.parts.get_mut(&slot).expect("it was sent");
+        let (_, known) = self.calls_and_stamps.get_mut(&slot).expect("it was sent");
         match Answer::read(&bytes) {
             Some(Answer::Stamped(stamp, mut rest)) if self.is_second_round => {
-                self.validity = self.validity.and(Validity::take(&mut rest).unwrap_or_default());
+                self.expiry_free_span =
+                    self.expiry_free_span.and(Validity::take(&mut rest).unwrap_or_default());
                 self.has_changed |= stamp != *known && !is_planted(PlantedBug::ReadsNotCompared);
             }
             Some(Answer::Stamped(stamp, reply)) => {
                 *known = stamp;
-                return Some(bytes.share(reply));
+                return Some(bytes.slice_ref(reply));
             }
             Some(Answer::Foreign) => self.slot_has_moved = true,
-            _ => self.error = Some(UNREADABLE),
+            _ => self.error = Some(BAD_REPLY),
         }
         None
     }
 }
 
 /// Assigns each key of a read to a part, identified by one of its slots. The keys must be the last arguments.
-fn assign_parts(work: &Work, steps: &Steps<'_>) -> Vec<Slot> {
+fn partition_keys(work: &Work, steps: &Steps<'_>) -> Vec<Slot> {
     let arguments = || work.calls.arguments(0..work.calls.len());
     let keys = arguments().skip(arguments().count().saturating_sub(work.slots.len()));
     let (mut newest, mut firsts) = (BTreeMap::new(), SlotSet::new());

@@ -12,15 +12,15 @@ use super::locked::Sequencer;
 use super::script_places::LocalScripts;
 use crate::connection::{Connection, Pending, PopReply};
 use crate::context::Context;
-use crate::node::Mode;
-use crate::plan::{CrossGroupPolicy, ExecReply, Order, Policy, Request, Step, Steps};
+use crate::node::RedisMode;
+use crate::plan::{CrossGroupPolicy, ExecReply, Order, Request, RoutingPolicy, Step, Steps};
 use crate::protocol::{CallResult, Failure};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.
 #[derive(Debug)]
 pub(crate) struct Router {
     /// The multi-step commands in flight, by ID.
-    pub(super) multi_steps: BTreeMap<u64, RunningJob>,
+    pub(super) running_jobs: BTreeMap<u64, RunningJob>,
     pub(super) local_scripts: LocalScripts,
     pub(super) next_job_id: u64,
     /// The steps that are sent after a pause, by due time, each with the number of its command.
@@ -32,8 +32,7 @@ pub(crate) struct Router {
     pub(crate) sequencer: Sequencer,
     /// The unfinished transactions that the resolver has seen, by nonce and prepared slot (`None` for a decision).
     pub(super) unfinished_txns: BTreeMap<(u64, Option<Slot>), UnfinishedTxn>,
-    pub(crate) policy: Policy,
-    /// The remedy for `CROSSSLOT` has been logged once.
+    pub(crate) policy: RoutingPolicy,
     pub(super) has_warned_crossslot: Cell<bool>,
 }
 
@@ -48,7 +47,7 @@ pub(super) struct UnfinishedTxn {
 impl Router {
     pub(crate) fn new(cx: &Context) -> Self {
         Self {
-            multi_steps: BTreeMap::new(),
+            running_jobs: BTreeMap::new(),
             local_scripts: LocalScripts::default(),
             next_job_id: 0,
             delayed_steps: BTreeMap::new(),
@@ -57,20 +56,19 @@ impl Router {
             merger: CommitMerger::default(),
             sequencer: Sequencer::default(),
             unfinished_txns: BTreeMap::new(),
-            policy: Policy { cross_group: CrossGroupPolicy::Split, orders_pipelines: true },
+            policy: RoutingPolicy { cross_group: CrossGroupPolicy::Split, orders_pipelines: true },
             has_warned_crossslot: Cell::new(false),
         }
     }
 
     /// Whether no command has calls left to send.
     pub(crate) fn is_idle(&self) -> bool {
-        self.multi_steps.is_empty() && self.local_scripts.is_empty() && self.sequencer.is_idle()
+        self.running_jobs.is_empty() && self.local_scripts.is_empty() && self.sequencer.is_idle()
     }
 
-    /// Panics if a locked batch or a commit breaks an invariant.
     pub(crate) fn check_invariants(&self, cx: &Context) {
         self.sequencer.check_invariants(&cx.connections);
-        for (number, in_flight) in &self.multi_steps {
+        for (number, in_flight) in &self.running_jobs {
             assert!(in_flight.pending_steps > 0, "multi-step command {number} waits for nothing");
             in_flight.job.check_invariants();
         }
@@ -78,8 +76,8 @@ impl Router {
 
     /// Returns how pipelined commands currently keep their order on a listener in this `mode`.
     #[inline]
-    pub(crate) fn order(&self, cx: &Context, mode: Mode) -> Order {
-        self.policy.order(mode, cx.rules, cx.view.map.groups.len())
+    pub(crate) fn pipeline_order(&self, cx: &Context, mode: RedisMode) -> Order {
+        self.policy.ordering(mode, cx.rules, cx.view.map.groups.len())
     }
 }
 
@@ -100,10 +98,9 @@ pub(crate) trait MultiStep: fmt::Debug {
         None
     }
 
-    /// Reacts to further groups seeming down. The command may ask for steps here, but cannot be answered.
+    /// Called when another group seems down. The command may add calls to `steps`, but cannot be answered here.
     fn review_outages(&mut self, _: &mut Steps<'_>) {}
 
-    /// Panics if the command coordinates a commit that breaks an invariant.
     fn check_invariants(&self) {}
 
     /// Whether the command can be finished and answered although steps are in flight.
@@ -112,17 +109,15 @@ pub(crate) trait MultiStep: fmt::Debug {
     }
 }
 
-/// A multi-step command in flight.
 #[derive(Debug)]
 pub(crate) struct RunningJob {
     pub(super) job: Box<dyn MultiStep>,
     /// The client's command, to which the steps belong.
     pub(super) pending: Pending,
-    pub(super) mode: Mode,
+    pub(super) mode: RedisMode,
     pub(super) database: u8,
     pub(super) pending_steps: usize,
-    /// The last error that `job` has returned.
-    pub(super) failure: Option<Failure>,
+    pub(super) last_failure: Option<Failure>,
     /// The client has its reply, or there is no client.
     pub(super) is_answered: bool,
     /// The connection's number of commands in flight just after this one started. If it is higher now, later ones have
@@ -133,24 +128,24 @@ pub(crate) struct RunningJob {
 impl RunningJob {
     /// A job that no client waits for, without steps in flight.
     pub(super) fn new(job: impl MultiStep + 'static, pending: Pending) -> Self {
-        let (job, mode, is_answered) = (Box::new(job), Mode::Plain, true);
+        let (job, mode, is_answered) = (Box::new(job), RedisMode::Plain, true);
         Self {
             job,
             pending,
             mode,
             database: 0,
             pending_steps: 0,
-            failure: None,
+            last_failure: None,
             is_answered,
             batch_len: 0,
         }
     }
 
     pub(super) fn handle(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) {
-        self.failure = self.job.take(step, outcome, steps).err().or(self.failure.take());
+        self.last_failure = self.job.take(step, outcome, steps).err().or(self.last_failure.take());
     }
 
     pub(super) fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        self.failure.take().map(ExecReply::Error).or_else(|| self.job.finish(state))
+        self.last_failure.take().map(ExecReply::Error).or_else(|| self.job.finish(state))
     }
 }

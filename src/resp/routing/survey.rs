@@ -18,33 +18,33 @@ use crate::protocol::{CallResult, Failure, Rope};
 pub(super) struct LockAwareScan<J> {
     job: J,
     /// The original, unwrapped call of each step in flight.
-    calls: BTreeMap<Step, Rope>,
+    in_flight: BTreeMap<Step, Rope>,
 }
 
 impl<J> LockAwareScan<J> {
     /// Wraps `job` and the first step that it has just requested.
     pub(super) fn from_started_job(job: J, steps: &mut Steps<'_>) -> Self {
-        let mut survey = Self { job, calls: BTreeMap::new() };
-        survey.wrap(steps);
+        let mut survey = Self { job, in_flight: BTreeMap::new() };
+        survey.add_lock_waits(steps);
         survey
     }
 
     /// Wraps `job`. Its first step, which `ask` requests, is held until [`Self::send`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, ask: impl FnOnce(&mut Steps<'_>)) -> Self {
         ask(&mut steps);
-        Self { job, calls: steps.requests.into_iter().map(|it| (it.step, it.call)).collect() }
+        Self { job, in_flight: steps.requests.into_iter().map(|it| (it.step, it.call)).collect() }
     }
 
     pub(super) fn send(&self, steps: &mut Steps<'_>) {
-        for (&step, call) in &self.calls {
+        for (&step, call) in &self.in_flight {
             steps.send(step, with_lock_wait(call, &[]), true);
         }
     }
 
-    fn wrap(&mut self, steps: &mut Steps<'_>) {
+    fn add_lock_waits(&mut self, steps: &mut Steps<'_>) {
         for request in &mut steps.requests {
             let wrapped = with_lock_wait(&request.call, &[]);
-            self.calls.insert(request.step, std::mem::replace(&mut request.call, wrapped));
+            self.in_flight.insert(request.step, std::mem::replace(&mut request.call, wrapped));
         }
     }
 }
@@ -57,17 +57,17 @@ impl<J: MultiStep> MultiStep for LockAwareScan<J> {
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read)
-            && let Some(call) = self.calls.get(&step)
+            && let Some(call) = self.in_flight.get(&step)
         {
             steps.send(step, with_lock_wait(call, nonces), true);
-        } else if let Some(call) = self.calls.remove(&step)
+        } else if let Some(call) = self.in_flight.remove(&step)
             && outcome.as_ref().is_err_and(Failure::is_unknown_call)
         {
             // A group with an earlier cluster version has no pipeline locks to wait for.
             steps.send(step, call, true);
         } else {
             self.job.take(step, outcome, steps)?;
-            self.wrap(steps);
+            self.add_lock_waits(steps);
         }
         Ok(())
     }

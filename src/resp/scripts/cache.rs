@@ -9,7 +9,7 @@ use super::program::Program;
 use crate::plan::ScriptSource;
 
 /// The size in bytes above which the cache is emptied. The registry still has the scripts.
-const BYTES_MAX: usize = 16 << 20;
+const CACHE_BYTES_MAX: usize = 16 << 20;
 
 const SCRIPT_OVERHEAD: usize = 256;
 
@@ -32,7 +32,7 @@ impl Cache {
 
     pub(crate) fn insert(&mut self, source: &[u8]) -> Result<Program, String> {
         sunstar_lua::check_syntax(source)?;
-        if self.bytes > BYTES_MAX {
+        if self.bytes > CACHE_BYTES_MAX {
             self.clear();
         }
         let program = Program {

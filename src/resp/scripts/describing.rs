@@ -7,7 +7,7 @@ use std::rc::Rc;
 use sunstar_lua::Library;
 use sunstar_meter::{self as meter, Progress, Task};
 
-/// The Lua instructions of one slice: about two milliseconds.
+/// The Lua instructions in one time slice of library loading: about two milliseconds.
 const SLICE_INSTRUCTIONS: u64 = 400_000;
 
 /// The cost of compiling, counted in Lua instructions: per library, and per byte of source.
@@ -15,18 +15,17 @@ const COMPILE_COST_BASE: u64 = 4_000;
 
 const COMPILE_COST_PER_BYTE: u64 = 10;
 
-/// A library and its source.
 pub(crate) type LoadedLibrary = (Rc<Library>, Rc<[u8]>);
 
 /// Each library, or the error of its top level, by source.
-pub(crate) type Results = BTreeMap<Rc<[u8]>, Result<Rc<Library>, String>>;
+pub(crate) type LoadResults = BTreeMap<Rc<[u8]>, Result<Rc<Library>, String>>;
 
-/// Learns the functions of the libraries that one command has named. Other commands wait their turn.
+/// Runs the Lua libraries of one command to discover their functions. Other commands wait until it has finished.
 #[derive(Default)]
 pub(crate) struct LibraryLoader {
-    task: Option<Task<Results>>,
-    /// The results for the last command that named a new source.
-    pub(crate) results: Results,
+    task: Option<Task<LoadResults>>,
+    /// The libraries, or their errors, of the last command that needed a new source loaded.
+    pub(crate) results: LoadResults,
 }
 
 impl fmt::Debug for LibraryLoader {
@@ -36,7 +35,6 @@ impl fmt::Debug for LibraryLoader {
 }
 
 impl LibraryLoader {
-    /// Whether libraries are still being loaded.
     pub(crate) const fn is_busy(&self) -> bool {
         self.task.is_some()
     }
@@ -59,7 +57,7 @@ impl LibraryLoader {
         !self.is_busy()
     }
 
-    fn store_progress(&mut self, progress: Progress<Results, Task<Results>>) {
+    fn store_progress(&mut self, progress: Progress<LoadResults, Task<LoadResults>>) {
         match progress {
             Progress::Done(results) => self.results = results,
             Progress::Suspended(task) => self.task = Some(task),

@@ -21,7 +21,7 @@ pub(crate) struct Libraries {
 #[derive(Debug, Default)]
 pub(crate) struct KnownLibraries {
     pub(crate) libraries: Rc<Libraries>,
-    /// The client has sent nothing, and changed no library, since the registry was asked.
+    /// Whether the snapshot is still valid: the client has sent nothing and changed no library since it was requested.
     pub(crate) are_current: bool,
 }
 

@@ -14,7 +14,6 @@ pub(crate) struct Scripts {
     pub(crate) cache: Cache,
     pub(crate) libraries: Rc<Libraries>,
     pub(crate) loader: LibraryLoader,
-    /// A reused buffer for the slots of the current script's keys.
     pub(crate) key_slots_buffer: Vec<Slot>,
 }
 

@@ -18,7 +18,6 @@ const ERROR_CODES_MAX: usize = 128;
 /// How often rates are computed.
 const SAMPLE_INTERVAL: Micros = Micros::from_secs(1);
 
-/// The counters of one command on one core.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CommandCounters {
     pub(crate) calls: u64,
@@ -43,10 +42,9 @@ pub(crate) struct Statistics {
     pub(crate) errors: BTreeMap<String, u64>,
     pub(crate) commands: u64,
     /// The totals when the current second began, and when that was.
-    baseline: (Sample, Time),
+    rate_baseline: (Sample, Time),
     /// The rates during the last full second.
-    pub(crate) per_second: Sample,
-    /// How many connections were accepted.
+    pub(crate) rates_per_second: Sample,
     pub(crate) accepted_connections: u64,
     /// How many connections were refused, by `maxclients` or protected mode.
     pub(crate) refused_connections: u64,
@@ -54,9 +52,9 @@ pub(crate) struct Statistics {
     pub(crate) hits: u64,
     pub(crate) misses: u64,
     /// The count of expired keys at the last `CONFIG RESETSTAT`; in a report, the number since then.
-    pub(crate) expired: u64,
+    pub(crate) expired_keys: u64,
     /// The count of evicted keys at the last `CONFIG RESETSTAT`; in a report, the number since then.
-    pub(crate) evicted: u64,
+    pub(crate) evicted_keys: u64,
     pub(crate) socket_reads: u64,
     pub(crate) socket_writes: u64,
 }
@@ -66,7 +64,7 @@ type Sample = [u64; 3];
 
 /// A gateway's counters, for metrics. `CONFIG RESETSTAT` resets them.
 #[derive(Debug, Default)]
-pub struct Totals {
+pub struct GatewayTotals {
     /// The commands that were sent at least once.
     pub commands: Vec<CommandTotals>,
     /// Error replies by code.
@@ -90,7 +88,7 @@ pub struct CrossGroupTotals {
     /// How often a transaction or locked batch hit a lock, or a transaction was aborted as abandoned.
     pub conflicts: u64,
     /// Abandoned transactions that the gateway has finished by asking their primary slots.
-    pub resolved: u64,
+    pub resolved_abandoned: u64,
     /// Slots that keep the record of a prepared transaction, in the groups that the gateway's core leads.
     pub held_slots: u64,
     /// For how many milliseconds the oldest of `held_slots` is known to have been prepared.
@@ -149,7 +147,6 @@ impl Statistics {
         self.counters_mut(called).rejected += 1;
     }
 
-    /// Counts an error reply with this code.
     pub(super) fn record_error(&mut self, code: String) {
         if self.errors.len() < ERROR_CODES_MAX || self.errors.contains_key(&code) {
             *self.errors.entry(code).or_default() += 1;
@@ -158,18 +155,18 @@ impl Statistics {
 
     /// When `tick` is due; `None` while the rates are zero and stay so.
     pub(crate) fn next_sample(&self) -> Option<Time> {
-        let (before, at) = self.baseline;
+        let (before, at) = self.rate_baseline;
         let is_quiet = before == self.sample();
-        (!is_quiet || self.per_second != Sample::default()).then(|| at + SAMPLE_INTERVAL)
+        (!is_quiet || self.rates_per_second != Sample::default()).then(|| at + SAMPLE_INTERVAL)
     }
 
     pub(crate) fn tick(&mut self, now: Time) {
-        let (before, at) = self.baseline;
+        let (before, at) = self.rate_baseline;
         let passed = now.since(at).0;
         if passed >= SAMPLE_INTERVAL.0 {
             let sample = self.sample();
-            self.per_second = from_fn(|it| (sample[it] - before[it]) * 1_000_000 / passed);
-            self.baseline = (sample, now);
+            self.rates_per_second = from_fn(|it| (sample[it] - before[it]) * 1_000_000 / passed);
+            self.rate_baseline = (sample, now);
         }
     }
 
@@ -179,28 +176,27 @@ impl Statistics {
 
     /// Resets the counters. Expired and evicted keys are counted from these `figures` on.
     pub(crate) fn reset(&mut self, figures: &NodeStats) {
-        let (expired, evicted) = (figures.expired_keys, figures.evicted_keys);
+        let (expired_keys, evicted_keys) = (figures.expired_keys, figures.evicted_keys);
         *self = Self {
-            baseline: (Sample::default(), self.baseline.1),
-            expired,
-            evicted,
+            rate_baseline: (Sample::default(), self.rate_baseline.1),
+            expired_keys,
+            evicted_keys,
             ..Self::new()
         };
     }
 
-    /// Counts the keyspace hits and misses of a command.
     #[inline]
     pub(crate) fn record_lookups(&mut self, shape: Shape, applied: &Applied<'_>) {
         match shape {
             Shape::Value if applied.effect == Effect::Done => self.hits += 1,
             Shape::Value => self.misses += 1,
-            Shape::Reply | Shape::Transaction | Shape::Partial | Shape::Step { .. } => {
+            Shape::Raw | Shape::Transaction | Shape::Partial | Shape::Step { .. } => {
                 // After a wait for a lock, the number is the negative marker `Applied::SERVED` instead of hit and miss
                 // counts.
                 self.add_lookups(applied.number.max(0));
             }
             // The sequencer counts its own lookups, because it discards some of its reads.
-            Shape::Ok | Shape::Number | Shape::Watcher | Shape::Sequenced(_) => {}
+            Shape::Ok | Shape::Number | Shape::Watcher | Shape::ToSequencer(_) => {}
         }
     }
 
@@ -210,17 +206,16 @@ impl Statistics {
         self.misses += number.cast_unsigned() >> 32;
     }
 
-    pub(crate) fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> GatewayTotals {
         let commands = self.used_commands().map(|(name, figures)| {
             let CommandCounters { calls, total_time, rejected, failed, ref histogram } = *figures;
             let durations = histogram.as_ref().map(|histogram| histogram.to_coarse(total_time));
             CommandTotals { name: name.to_owned(), calls, failed, rejected, total_time, durations }
         });
         let Statistics { hits, misses, ref errors, .. } = *self;
-        Totals { commands: commands.collect(), errors: errors.clone(), hits, misses }
+        GatewayTotals { commands: commands.collect(), errors: errors.clone(), hits, misses }
     }
 
-    /// Adds another core's counters to these.
     pub(crate) fn add(&mut self, other: &Self) {
         for (own, other) in self.per_command.iter_mut().zip(&other.per_command) {
             own.add(other);
@@ -228,15 +223,16 @@ impl Statistics {
         for (code, count) in &other.errors {
             *self.errors.entry(code.clone()).or_default() += count;
         }
-        self.per_second = from_fn(|it| self.per_second[it] + other.per_second[it]);
+        self.rates_per_second =
+            from_fn(|it| self.rates_per_second[it] + other.rates_per_second[it]);
         for (own, other) in [
             (&mut self.bytes_in, other.bytes_in),
             (&mut self.bytes_out, other.bytes_out),
             (&mut self.commands, other.commands),
             (&mut self.hits, other.hits),
             (&mut self.misses, other.misses),
-            (&mut self.expired, other.expired),
-            (&mut self.evicted, other.evicted),
+            (&mut self.expired_keys, other.expired_keys),
+            (&mut self.evicted_keys, other.evicted_keys),
             (&mut self.socket_reads, other.socket_reads),
             (&mut self.socket_writes, other.socket_writes),
             (&mut self.accepted_connections, other.accepted_connections),

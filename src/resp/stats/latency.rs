@@ -12,8 +12,8 @@ const SAMPLES_MAX: usize = 160;
 /// The wall-clock time at which a command finished, and how long the command took.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
-    pub(crate) at: WallTime,
-    pub(crate) took: Micros,
+    pub(crate) end: WallTime,
+    pub(crate) elapsed: Micros,
 }
 
 /// The samples of the latency monitor, by event.
@@ -25,12 +25,12 @@ pub(crate) struct LatencyEvent {
     /// The samples, oldest first: a Unix time in seconds, and the highest latency of that second in milliseconds.
     pub(crate) samples: VecDeque<(u64, u64)>,
     /// The event's longest latency ever, in milliseconds.
-    pub(crate) max: u64,
+    pub(crate) max_ms: u64,
 }
 
 impl LatencyEvent {
     fn add(&mut self, second: u64, millis: u64) {
-        self.max = self.max.max(millis);
+        self.max_ms = self.max_ms.max(millis);
         match self.samples.back_mut() {
             Some((last, most)) if *last == second => *most = millis.max(*most),
             _ => self.samples.push_back((second, millis)),
@@ -46,13 +46,13 @@ impl Latencies {
     pub(super) fn sample(
         &mut self,
         called: &'static Command,
-        Timing { at, took }: Timing,
+        Timing { end, elapsed }: Timing,
         threshold: u64,
     ) {
-        let millis = took.0 / 1_000;
+        let millis = elapsed.0 / 1_000;
         if threshold > 0 && millis >= threshold {
             let event = if called.has(Flags::FAST) { "fast-command" } else { "command" };
-            self.0.entry(event.to_owned()).or_default().add(at.0 / 1_000_000, millis);
+            self.0.entry(event.to_owned()).or_default().add(end.0 / 1_000_000, millis);
         }
     }
 
@@ -63,13 +63,12 @@ impl Latencies {
         Self(self.0.extract_if(.., is_named).collect())
     }
 
-    /// Merges the samples of all cores.
     pub(crate) fn merged(all: impl IntoIterator<Item = Self>) -> Self {
         let (mut gathered, mut samples) = (Self::default(), Vec::new());
         for (name, own) in all.into_iter().flat_map(|latencies| latencies.0) {
             samples.extend(own.samples.into_iter().map(|sample| (sample, name.clone())));
             let sum = gathered.0.entry(name).or_default();
-            sum.max = sum.max.max(own.max);
+            sum.max_ms = sum.max_ms.max(own.max_ms);
         }
         samples.cold_sort();
         for ((second, millis), name) in samples {
@@ -88,7 +87,7 @@ mod tests {
         let set = sunstar_commands::Id::SET.command();
         let sample = |latencies: &mut Latencies, second: u64, millis| {
             let when =
-                Timing { at: WallTime(second * 1_000_000), took: Micros::from_millis(millis) };
+                Timing { end: WallTime(second * 1_000_000), elapsed: Micros::from_millis(millis) };
             latencies.sample(set, when, 10);
         };
         let (mut one, mut other) = (Latencies::default(), Latencies::default());
@@ -101,7 +100,7 @@ mod tests {
         let all = Latencies::merged([one.clone(), other]);
         let event = &all.0["command"];
         let samples: Vec<_> = event.samples.iter().copied().collect();
-        assert_eq!((samples, event.max), (vec![(4, 40), (5, 12)], 40));
+        assert_eq!((samples, event.max_ms), (vec![(4, 40), (5, 12)], 40));
         assert_eq!(one.reset(&["fast-command".to_owned()]).0.len(), 0);
         assert_eq!((one.reset(&[]).0.len(), one.0.len()), (1, 0));
     }
@@ -110,6 +109,6 @@ mod tests {
     fn samples_are_bounded() {
         let mut event = LatencyEvent::default();
         (0..1_000).for_each(|second| event.add(second, 1_000 - second));
-        assert_eq!((event.samples.len(), event.max), (SAMPLES_MAX, 1_000));
+        assert_eq!((event.samples.len(), event.max_ms), (SAMPLES_MAX, 1_000));
     }
 }

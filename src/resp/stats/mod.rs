@@ -7,7 +7,7 @@ mod report;
 mod slow_log;
 
 pub(crate) use counters::CommandCounters;
-pub use counters::{CommandTotals, CrossGroupTotals, Totals};
+pub use counters::{CommandTotals, CrossGroupTotals, GatewayTotals};
 pub(crate) use latency::{Latencies, LatencyEvent, Timing};
 pub(crate) use recorder::Stats;
 pub(crate) use report::{BlockingCounts, PubSubCounts, Report, TrackingCounts};

@@ -20,7 +20,7 @@ pub(crate) struct Stats {
     /// The most bytes of state that the node was seen to hold.
     pub(crate) peak_bytes: u64,
     /// The counter behind `CrossGroupTotals::pipelined`. `CONFIG RESETSTAT` leaves it alone.
-    pub(crate) pipelined: u64,
+    pub(crate) ordered_commands: u64,
 }
 
 impl Stats {
@@ -31,7 +31,7 @@ impl Stats {
             slow_log: SlowLog::new(core, smp),
             latencies: Latencies::default(),
             peak_bytes: 0,
-            pipelined: 0,
+            ordered_commands: 0,
         }
     }
 
@@ -40,34 +40,34 @@ impl Stats {
         self.parameters.get(Parameter::SlowLogMicros) >= 0
     }
 
-    /// Counts a command that was in flight, whose reply has this `place`, and was answered at `at`.
-    pub(crate) fn complete(
+    /// Records a completed command in the statistics and the slow log. `place` is the position of its reply.
+    pub(crate) fn record_completed(
         &mut self,
         state: &mut Connection,
         place: u64,
         called: &'static Command,
         when: Timing,
     ) {
-        self.record(state, called, when);
-        if self.is_slow(when.took)
-            && self.slow_log.accepts(when.at, self.parameters.get_u64(Parameter::SlowCommandsMax))
-            && let Some(note) = state.burst.logged_args.get(place)
+        self.record_command(state, called, when);
+        if self.is_slow(when.elapsed)
+            && self.slow_log.accepts(when.end, self.parameters.get_u64(Parameter::SlowCommandsMax))
+            && let Some(note) = state.batch.logged_args.get(place)
         {
             self.log_slow(when, state, note);
         }
     }
 
-    /// Counts a command that was answered at once, at `at`.
+    /// Records a command that the gateway answered immediately, at the time `at`.
     pub(crate) fn record_immediate(
         &mut self,
         state: &mut Connection,
         called: &'static Command,
         args: Args<'_>,
-        at: WallTime,
+        end: WallTime,
     ) {
-        self.record(state, called, Timing { at, took: Micros(0) });
+        self.record_command(state, called, Timing { end, elapsed: Micros(0) });
         if self.is_slow(Micros(0)) {
-            self.log_slow(Timing { at, took: Micros(0) }, state, LogArgs::new(called.id, args));
+            self.log_slow(Timing { end, elapsed: Micros(0) }, state, LogArgs::new(called.id, args));
         }
     }
 
@@ -79,10 +79,10 @@ impl Stats {
         true
     }
 
-    fn record(&mut self, state: &mut Connection, called: &'static Command, when: Timing) {
+    fn record_command(&mut self, state: &mut Connection, called: &'static Command, when: Timing) {
         let failed = self.record_error(state);
         let tracks_latency = self.parameters.get(Parameter::LatencyTracking) != 0;
-        self.statistics.record_call(called, when.took, failed, tracks_latency);
+        self.statistics.record_call(called, when.elapsed, failed, tracks_latency);
         let threshold = self.parameters.get_u64(Parameter::LatencyMillis);
         self.latencies.sample(called, when, threshold);
     }

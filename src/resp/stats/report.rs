@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
 use sunstar_commands::{Command, Id};
-use sunstar_txn::envelope::without_once;
+use sunstar_txn::envelope::strip_once_envelope;
 
 use super::counters::Statistics;
 use crate::node::NodeStats;
@@ -39,17 +39,16 @@ pub(crate) struct Report {
     /// Clients that watch keys, and how many keys these are.
     pub(crate) watches: (usize, usize),
     pub(crate) tracking: TrackingCounts,
-    pub(crate) blocking: BlockingCounts,
+    pub(crate) blocking_counts: BlockingCounts,
     pub(crate) pubsub: PubSubCounts,
     /// Commands, keys and channels that users were denied.
-    pub(crate) denied: [u64; 3],
+    pub(crate) acl_denials: [u64; 3],
     /// The numbers of scripts, libraries and functions on the core that answers `INFO`.
     pub(crate) scripts: [usize; 3],
 }
 
 impl Report {
-    /// The sum of two cores' reports.
-    pub(crate) fn plus(mut self, other: Self) -> Self {
+    pub(crate) fn merged_with(mut self, other: Self) -> Self {
         self.statistics.add(&other.statistics);
         self.node_stats.add(&other.node_stats);
         self.peak_bytes = self.peak_bytes.max(other.peak_bytes);
@@ -65,11 +64,11 @@ impl Report {
         self.tracking.keys += other.tracking.keys;
         self.tracking.readers += other.tracking.readers;
         self.tracking.prefixes += other.tracking.prefixes;
-        self.blocking.keys.extend(other.blocking.keys);
-        self.blocking.streams.extend(other.blocking.streams);
+        self.blocking_counts.keys.extend(other.blocking_counts.keys);
+        self.blocking_counts.streams.extend(other.blocking_counts.streams);
         self.pubsub.clients += other.pubsub.clients;
-        self.pubsub.names.iter_mut().zip(other.pubsub.names).for_each(|(own, it)| own.extend(it));
-        self.denied = std::array::from_fn(|at| self.denied[at] + other.denied[at]);
+        self.pubsub.hashes.iter_mut().zip(other.pubsub.hashes).for_each(|(own, it)| own.extend(it));
+        self.acl_denials = std::array::from_fn(|at| self.acl_denials[at] + other.acl_denials[at]);
         self
     }
 }
@@ -78,8 +77,8 @@ impl Report {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PubSubCounts {
     pub(crate) clients: u64,
-    /// Hashes of the names with subscribers, by `SettingKind`, so that a name on several cores counts once.
-    pub(crate) names: [BTreeSet<u64>; 3],
+    /// Hashes of the subscribed channels, patterns and shard channels, so that one on several cores counts once.
+    pub(crate) hashes: [BTreeSet<u64>; 3],
 }
 
 /// The keys that blocked clients wait for, for `INFO`.
@@ -93,10 +92,10 @@ pub(crate) struct BlockingCounts {
 
 impl BlockingCounts {
     /// Adds the keys of the blocking `call` of a client in this database.
-    pub(crate) fn count(&mut self, database: u8, call: &[u8]) {
+    pub(crate) fn add_call_keys(&mut self, database: u8, call: &[u8]) {
         let args = arguments_of(call).unwrap_or_default();
-        let args = without_once(unscoped(&args));
-        let command = args.first().and_then(|name| Command::by_call(name));
+        let args = strip_once_envelope(unscoped(&args));
+        let command = args.first().and_then(|name| Command::by_name(name));
         let Some(command) = command.filter(|it| it.arity_ok(args.len())) else { return };
         // The destination of a move is not waited for.
         let count = if matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH) { 1 } else { usize::MAX };

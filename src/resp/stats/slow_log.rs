@@ -11,7 +11,6 @@ use crate::connection::{Client, LogArgs};
 /// The maximum bytes of a client's name in an entry. Names may be up to a megabyte long.
 const CLIENT_NAME_MAX: usize = 1 << 10;
 
-/// An entry of the slow log.
 #[derive(Clone, Debug)]
 pub(crate) struct SlowCommand {
     /// The entry's ID, which is unique within the node.
@@ -19,8 +18,8 @@ pub(crate) struct SlowCommand {
     pub(crate) time: WallTime,
     pub(crate) duration: Micros,
     pub(crate) args: LogArgs,
-    pub(crate) address: SocketAddr,
-    pub(crate) name: Vec<u8>,
+    pub(crate) client_address: SocketAddr,
+    pub(crate) client_name: Vec<u8>,
 }
 
 /// The slow commands of one core, the latest last.
@@ -47,7 +46,7 @@ impl SlowLog {
     /// Adds a command of `client`, and drops the oldest entries beyond `max`.
     pub(super) fn push(
         &mut self,
-        Timing { at, took }: Timing,
+        Timing { end, elapsed }: Timing,
         client: &Client,
         args: LogArgs,
         max: u64,
@@ -56,11 +55,11 @@ impl SlowLog {
         let name = name[..name.len().min(CLIENT_NAME_MAX)].to_vec();
         self.commands.push_back(SlowCommand {
             id: self.next_id,
-            time: at,
-            duration: took,
+            time: end,
+            duration: elapsed,
             args,
-            address,
-            name,
+            client_address: address,
+            client_name: name,
         });
         self.next_id += self.id_step;
         while self.commands.len() as u64 > max {

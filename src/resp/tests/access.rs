@@ -12,22 +12,21 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::scan_trusted;
 
 use super::*;
-use crate::{Decision, NativeClient, acl_lookup};
+use crate::{FrameDecision, NativeClient, acl_lookup};
 
 impl Harness {
     /// Applies an ACL edit directly, in place of the node's user editor and the shard master.
     pub(super) fn edit_users(&mut self, edit: &Edit) -> Result<usize, String> {
-        let version = self.gateway.access.guard().users().version() + 1;
-        let (bytes, deleted) =
-            self.gateway.access.guard().users().apply(edit, acl_lookup, [1; 32])?;
+        let version = self.gateway.acl.acl().users().version() + 1;
+        let (bytes, deleted) = self.gateway.acl.acl().users().apply(edit, acl_lookup, [1; 32])?;
         self.install_users(&UserTable { version, bytes }, Freshness::Current);
         Ok(deleted)
     }
 
     pub(super) fn install_users(&mut self, table: &UserTable, freshness: Freshness) {
-        let guard = self.gateway.access.guard.clone();
+        let guard = self.gateway.acl.acl.clone();
         guard.borrow_mut().update(table, freshness);
-        self.gateway.set_guard(&guard);
+        self.gateway.set_acl(&guard);
     }
 }
 
@@ -63,7 +62,7 @@ fn all_but_four_commands_need_a_login_and_permission() {
 fn a_script_may_use_every_key_if_its_user_may_read_and_write_them_all() {
     let (mut door, _, user) = harness_with_user("+@all %R~* %W~*");
     let state = door.gateway.cx.connections.get(user).unwrap();
-    let grants = Grants::read(door.gateway.access.grants_for(state));
+    let grants = Grants::read(door.gateway.acl.script_permissions_for(state));
     assert_eq!(grants.check(b"incr", &[Need::Key(b"k", KeyAccess::ALL)]), Ok(()));
 }
 
@@ -123,7 +122,7 @@ fn a_command_held_by_a_partition_is_checked_against_new_users() {
     door.install_users(&UserTable::default(), Freshness::Unconfirmed);
     assert!(door.send(user, "PING\r\nACL SETUSER x\r\n").starts_with("+PONG\r\n-CLUSTERDOWN"));
     door.install_users(&UserTable::default(), Freshness::Outdated);
-    door.gateway.received(user, b"SET k 1\r\n", door.now);
+    door.gateway.on_input(user, b"SET k 1\r\n", door.now);
     door.drain_outputs();
     door.edit_users(&Edit::Set("u".into(), vec!["-set".into()])).unwrap();
     assert!(door.send(user, "").starts_with("-NOPERM"));
@@ -191,21 +190,21 @@ fn passwords_reach_no_monitor_and_no_log() {
 fn a_restricted_user_opens_no_session_in_the_name_of_a_gateway() {
     let (door, _, user) = harness_with_user("+get ~a*");
     let state = door.gateway.cx.connections.get(user).unwrap();
-    let mut guard = door.gateway.access.guard.borrow_mut();
+    let mut guard = door.gateway.acl.acl.borrow_mut();
     let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
     let (mut owned, mut plain) = (Vec::new(), Vec::new());
     encode_open_owned_session(1, GroupId(1), SessionOwner::from_words([1; 3]).unwrap(), &mut owned);
     encode_open_session(1, GroupId(1), &mut plain);
     let owned = AlignedBuf::copy_of(&owned);
     let screened = client.authorize(&mut guard, &scan_trusted(&owned).unwrap(), Time(0));
-    assert!(matches!(screened, Ok(Decision::Replaced(frame)) if frame[..] == plain));
+    assert!(matches!(screened, Ok(FrameDecision::Rewritten(frame)) if frame[..] == plain));
 }
 
 #[test]
 fn native_calls_cannot_hide_a_command_or_a_key() {
     let (door, _, user) = harness_with_user("+@all -@dangerous +sort -del ~a* %W~w");
     let state = door.gateway.cx.connections.get(user).unwrap();
-    let mut guard = door.gateway.access.guard.borrow_mut();
+    let mut guard = door.gateway.acl.acl.borrow_mut();
     let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
     let mut passes = |kind, key: &[u8], value: &[u8]| {
         let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
@@ -221,7 +220,7 @@ fn native_calls_cannot_hide_a_command_or_a_key() {
         let frame = AlignedBuf::copy_of(&frame);
         !matches!(
             client.authorize(&mut guard, &scan_trusted(&frame).unwrap(), Time(0)).unwrap(),
-            Decision::Refused(_)
+            FrameDecision::Refused(_)
         )
     };
     let blind =

@@ -141,7 +141,7 @@ fn advertised_addresses_follow_the_clients_listener() {
         (3, "10.0.0.7:9", ["in1", "in2", "in3"]),
     ] {
         let (client, to) = (ConnectionId(client), to.parse().expect("an address"));
-        door.gateway.connected(client, (to, to), 0, door.now);
+        door.gateway.on_connect(client, (to, to), 0, door.now);
         for command in ["SLOTS", "SHARDS", "NODES"] {
             let heard = door.send(client, &format!("CLUSTER {command}\r\n"));
             assert!(names.iter().all(|name| heard.contains(name)), "{to}: {heard}");

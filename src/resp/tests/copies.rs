@@ -21,7 +21,7 @@ const INVALIDATE_ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
 /// Reports `changes` to the gateway, and ends the event-loop turn.
 fn report_changes(door: &mut Harness, changes: Vec<Change>) {
-    door.gateway.keys_changed(changes);
+    door.gateway.on_keys_changed(changes);
     door.gateway.end_turn();
     door.drain_outputs();
 }
@@ -130,7 +130,7 @@ fn a_change_on_one_core_invalidates_on_all_cores() {
         assert!(heard.ends_with("+OK\r\n"), "{heard}");
     }
     let tell = |node: &mut Node, changes: Vec<Change>| {
-        node.cores[2].gateway.keys_changed(changes);
+        node.cores[2].gateway.on_keys_changed(changes);
         node.run_until_idle();
         node.cores.iter_mut().for_each(|door| door.gateway.end_turn());
         node.run_until_idle();
@@ -150,7 +150,7 @@ fn a_change_on_one_core_invalidates_on_all_cores() {
         tell(&mut node, vec![key_change(b"a")]),
         [String::new(), invalidation("a"), String::new()]
     );
-    node.cores[2].gateway.keys_changed(vec![key_change(b"a")]);
+    node.cores[2].gateway.on_keys_changed(vec![key_change(b"a")]);
     node.cores[2].drain_outputs();
     assert_eq!(node.cores[2].core_messages.len(), 1, "for core 1");
 }

@@ -19,12 +19,11 @@ impl Node {
     /// Sends `text` as a client of `core`, runs until idle, and returns the replies.
     pub(super) fn send(&mut self, core: usize, client: ConnectionId, text: &str) -> String {
         let door = &mut self.cores[core];
-        door.gateway.received(client, text.as_bytes(), door.now);
+        door.gateway.on_input(client, text.as_bytes(), door.now);
         self.run_until_idle();
         self.cores[core].take_replies(client)
     }
 
-    /// Delivers messages between the cores until none is left.
     pub(super) fn run_until_idle(&mut self) {
         loop {
             let mut letters = Vec::new();

@@ -22,7 +22,7 @@ fn sleep_until(door: &mut Harness, is_done: fn(&Harness) -> bool) -> Micros {
 fn pauses_commands_and_idle_clients_time_out_and_then_nothing_is_due() {
     let (mut door, client) = Harness::with_client();
     door.send(client, "SET k 1\r\nCONFIG SET timeout 10\r\nCLIENT PAUSE 250\r\n");
-    door.gateway.received(client, b"PING\r\n", door.now);
+    door.gateway.on_input(client, b"PING\r\n", door.now);
     assert_eq!(sleep_until(&mut door, |door| !door.sent.is_empty()), Micros::from_millis(250));
     assert_eq!(door.take_replies(client), "+PONG\r\n");
 

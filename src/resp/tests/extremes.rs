@@ -5,7 +5,7 @@ use sunstar_wire::resp::{Protocol, Writer};
 
 use super::*;
 
-const EXTREMES: [&[u8]; 10] = [
+const EXTREME_ARGUMENTS: [&[u8]; 10] = [
     b"",
     b"0",
     b"1",
@@ -28,7 +28,7 @@ fn every_command_survives_extreme_arguments() {
             let mut words: Vec<_> = name.split('|').map(str::as_bytes).collect();
             let count = called.arity.unsigned_abs() as usize
                 + random.usize(..3) * usize::from(called.arity < 0);
-            words.resize_with(count, || EXTREMES[random.usize(..EXTREMES.len())]);
+            words.resize_with(count, || EXTREME_ARGUMENTS[random.usize(..EXTREME_ARGUMENTS.len())]);
             let mut request = Vec::new();
             let mut writer = Writer::new(&mut request, Protocol::Resp2);
             writer.array(words.len());
@@ -38,7 +38,7 @@ fn every_command_survives_extreme_arguments() {
             // Only the gateway is under test, so disconnect it from the cluster.
             door.is_partitioned = true;
             let client = door.connect(number);
-            door.gateway.received(client, &request, door.now);
+            door.gateway.on_input(client, &request, door.now);
             door.drain_outputs();
         }
         door.now = door.now + Micros::from_secs(60);

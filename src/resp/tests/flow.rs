@@ -4,17 +4,17 @@ use sunstar_base::{ConnectionId, Micros};
 use sunstar_fake_cluster::cluster::Faults;
 
 use super::Harness;
-use super::sizes::{bulk, command};
+use super::sizes::{bulk_string, encode};
 
 const MIB: usize = 1 << 20;
 
 /// Returns a gateway, a client that reads nothing, and the expected reply to `GET k`.
-fn start() -> (Harness, ConnectionId, String) {
+fn harness_with_stuck_client() -> (Harness, ConnectionId, String) {
     let mut door = Harness::new(Faults::default());
     let (client, value) = (door.connect(1), "v".repeat(4_000));
-    assert_eq!(door.send(client, &command(&["SET", "k", &value])), "+OK\r\n");
+    assert_eq!(door.send(client, &encode(&["SET", "k", &value])), "+OK\r\n");
     door.unread_bytes.insert(client, 0);
-    (door, client, bulk(&value))
+    (door, client, bulk_string(&value))
 }
 
 impl Harness {
@@ -35,7 +35,7 @@ impl Harness {
             }
             let is_read = !self.paused.contains(&client);
             if is_read {
-                self.gateway.received(client, piece, self.now);
+                self.gateway.on_input(client, piece, self.now);
                 self.run_until_idle();
             }
             is_read
@@ -57,7 +57,7 @@ fn padded_get(bytes: usize) -> String {
 
 #[test]
 fn reads_wait_until_the_client_consumes_replies() {
-    let (mut door, client, reply) = start();
+    let (mut door, client, reply) = harness_with_stuck_client();
     assert!(door.write(client, &padded_get(1_000).repeat(4_000), 1));
     assert!(door.unread_bytes[&client] < 2 * MIB && door.gateway.cx.budget.used() < 5 * MIB);
     door.gateway.input_ended(client, door.now);
@@ -67,9 +67,9 @@ fn reads_wait_until_the_client_consumes_replies() {
 
 #[test]
 fn writes_go_on_because_their_replies_are_shorter() {
-    let (mut door, client, reply) = start();
+    let (mut door, client, reply) = harness_with_stuck_client();
     door.send(client, "CONFIG SET client-query-buffer-limit 4mb\r\n");
-    let sets = command(&["SET", "other", &"x".repeat(50_000)]).repeat(400);
+    let sets = encode(&["SET", "other", &"x".repeat(50_000)]).repeat(400);
     assert!(door.write(client, &("GET k\r\n".repeat(300) + &sets), 1));
     assert!(door.gateway.cx.budget.used() < MIB, "they are executed, not kept");
     assert!(door.read_all(client) == reply.repeat(300) + &"+OK\r\n".repeat(400));
@@ -78,7 +78,7 @@ fn writes_go_on_because_their_replies_are_shorter() {
 #[test]
 fn at_either_limit_a_client_that_reads_nothing_is_closed() {
     for is_budget in [false, true] {
-        let (mut door, client, _) = start();
+        let (mut door, client, _) = harness_with_stuck_client();
         if is_budget {
             door.limit_budget(2 * MIB);
         } else {
@@ -93,7 +93,7 @@ fn at_either_limit_a_client_that_reads_nothing_is_closed() {
 
 #[test]
 fn a_client_that_reads_is_slowed_down_and_never_closed() {
-    let (mut door, client, _) = start();
+    let (mut door, client, _) = harness_with_stuck_client();
     door.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
     let gets = padded_get(1_000).repeat(60);
     // The client first reads a little every 50 ms, and later every 5 s.

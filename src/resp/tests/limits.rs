@@ -13,7 +13,7 @@ fn a_client_beyond_maxclients_gets_an_error_and_is_closed() {
     let address = "127.0.0.1:5000".parse().expect("an address");
     let other = sunstar_base::ConnectionId(2);
     // Clients on other cores count towards `maxclients` too.
-    door.gateway.connected(other, (address, address), 1, door.now);
+    door.gateway.on_connect(other, (address, address), 1, door.now);
     let heard = door.send(other, "PING\r\n");
     assert_eq!(heard, "-ERR max number of clients + cluster connections reached\r\n");
     assert_eq!(door.closed, [other]);
@@ -148,8 +148,8 @@ fn a_client_that_disconnects_early_leaves_no_state() {
     assert_eq!(door.send(client, "SET k 1\r\n"), "+OK\r\n");
     door.is_partitioned = true;
     door.send(client, "INCR k\r\nGET k\r\n");
-    door.gateway.closed(client);
-    assert_eq!((door.gateway.clients(), door.gateway.cx.connections.len()), (1, 2));
+    door.gateway.on_close(client);
+    assert_eq!((door.gateway.client_count(), door.gateway.cx.connections.len()), (1, 2));
     door.heal_partition();
     assert_eq!(door.gateway.cx.connections.len(), 1);
     assert_eq!(door.send(other, "GET k\r\n"), "$1\r\n2\r\n");

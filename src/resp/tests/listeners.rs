@@ -5,7 +5,7 @@ use sunstar_wire::pubsub::{Audience, Kind, Request, ToBroker};
 use super::*;
 
 /// Returns a gateway, a plain client and a cluster client. This node leads the group of `hello`, and node 3 that of `foo`.
-fn setup() -> (Harness, ConnectionId, ConnectionId) {
+fn harness_with_clients() -> (Harness, ConnectionId, ConnectionId) {
     let mut door = Harness::new(Faults::default());
     door.gateway.update_view(test_view(|group| Some(group.into())));
     let (plain, cluster) = (door.connect_plain(1), door.connect(2));
@@ -14,7 +14,7 @@ fn setup() -> (Harness, ConnectionId, ConnectionId) {
 
 #[test]
 fn each_client_is_answered_in_the_mode_of_its_listener() {
-    let (mut door, plain, cluster) = setup();
+    let (mut door, plain, cluster) = harness_with_clients();
     for (command, to_plain, to_cluster) in [
         ("SET foo 1", "+OK", "-MOVED 12182 h3:6373"),
         ("RESET\r\nGET foo", "$1\r\n1", "-MOVED"),
@@ -38,7 +38,7 @@ fn each_client_is_answered_in_the_mode_of_its_listener() {
 
 #[test]
 fn stopping_node_rejects_only_clients_it_cannot_redirect() {
-    let (mut door, plain, cluster) = setup();
+    let (mut door, plain, cluster) = harness_with_clients();
     door.gateway.begin_shutdown();
     assert!(door.send(plain, "GET foo\r\n").starts_with("-LOADING"));
     door.check(cluster, "GET foo", "-MOVED 12182 h3:6373");
@@ -46,16 +46,16 @@ fn stopping_node_rejects_only_clients_it_cannot_redirect() {
 
 #[test]
 fn a_wildcard_listener_takes_no_clients_of_the_other_ip_version() {
-    let (mut door, ..) = setup();
+    let (mut door, ..) = harness_with_clients();
     let (client, to) = (ConnectionId(3), "[::1]:6380".parse().expect("an address"));
     door.gateway.add_plain_listener(to);
-    door.gateway.connected(client, (to, to), 0, door.now);
+    door.gateway.on_connect(client, (to, to), 0, door.now);
     door.check(client, "SET foo 1", "+OK");
 }
 
 #[test]
 fn a_cluster_client_gets_only_the_events_of_this_nodes_keys() {
-    let (mut door, plain, cluster) = setup();
+    let (mut door, plain, cluster) = harness_with_clients();
     door.check(cluster, "CONFIG SET notify-keyspace-events KEA", "+OK");
     for client in [plain, cluster] {
         door.send(client, "PSUBSCRIBE *\r\n");
@@ -75,7 +75,7 @@ fn a_cluster_client_gets_only_the_events_of_this_nodes_keys() {
 
 #[test]
 fn plain_subscribers_of_a_shard_channel_need_no_replica() {
-    let (mut door, plain, cluster) = setup();
+    let (mut door, plain, cluster) = harness_with_clients();
     for client in [plain, cluster] {
         door.send(client, "SSUBSCRIBE foo\r\n");
     }
@@ -88,7 +88,7 @@ fn plain_subscribers_of_a_shard_channel_need_no_replica() {
     door.check(plain, "", "*3 smessage foo x");
     door.check(cluster, "", "*3 sunsubscribe foo :0");
 
-    door.gateway.received(cluster, b"SPUBLISH hello x\r\n", door.now);
+    door.gateway.on_input(cluster, b"SPUBLISH hello x\r\n", door.now);
     let audience = std::iter::from_fn(|| door.gateway.poll()).find_map(|output| match output {
         Output::PubSub(ToBroker::Submit(_, audience, _)) => Some(audience),
         _ => None,
@@ -99,7 +99,7 @@ fn plain_subscribers_of_a_shard_channel_need_no_replica() {
 /// A client that knew only the master could not find another node after the master fails.
 #[test]
 fn leaders_of_groups_without_slots_are_replicas() {
-    let (mut door, _, cluster) = setup();
+    let (mut door, _, cluster) = harness_with_clients();
     let mut gathered = door.gateway.view().clone();
     let mut map = ShardMap::initial(gathered.map.nodes.clone(), 1).expect("three nodes");
     map.groups.clone_from(&gathered.map.groups);

@@ -2,12 +2,12 @@
 
 use super::*;
 
-fn command(words: &[&str]) -> String {
+fn encode_command(words: &[&str]) -> String {
     let bulks = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
     [format!("*{}\r\n", words.len())].into_iter().chain(bulks).collect()
 }
 
-fn setup() -> (Harness, [ConnectionId; 3]) {
+fn harness_with_clients() -> (Harness, [ConnectionId; 3]) {
     let mut door = Harness::new(Faults::default());
     let clients = [1, 2, 3].map(|number| door.connect(number));
     (door, clients)
@@ -20,49 +20,51 @@ fn slow_match() -> [String; 2] {
 
 #[test]
 fn a_subscriber_with_a_slow_pattern_is_closed_alone() {
-    let ((mut door, [greedy, modest, publisher]), [pattern, channel]) = (setup(), slow_match());
-    door.send(greedy, &command(&["PSUBSCRIBE", &pattern]));
+    let ((mut door, [greedy, modest, publisher]), [pattern, channel]) =
+        (harness_with_clients(), slow_match());
+    door.send(greedy, &encode_command(&["PSUBSCRIBE", &pattern]));
     door.send(modest, "PSUBSCRIBE a*\r\n");
-    assert_eq!(door.send(publisher, &command(&["PUBLISH", &channel, "m"])), ":1\r\n");
+    assert_eq!(door.send(publisher, &encode_command(&["PUBLISH", &channel, "m"])), ":1\r\n");
     assert!(door.take_replies(modest).contains("pmessage"));
     assert_eq!(door.closed, [greedy]);
 }
 
 #[test]
 fn a_listing_with_a_slow_pattern_is_rejected() {
-    let ((mut door, [client, subscriber, _]), [pattern, channel]) = (setup(), slow_match());
-    door.send(subscriber, &command(&["SUBSCRIBE", &channel]));
+    let ((mut door, [client, subscriber, _]), [pattern, channel]) =
+        (harness_with_clients(), slow_match());
+    door.send(subscriber, &encode_command(&["SUBSCRIBE", &channel]));
     let stars = "*".repeat(1 << 20);
     for words in [
         &["PUBSUB", "CHANNELS", &pattern][..],
         &["CONFIG", "GET", &format!("{stars}#")[2..], &format!("{stars}%")[2..], &stars],
         &["COMMAND", "LIST", "FILTERBY", "PATTERN", &stars],
     ] {
-        let heard = door.send(client, &command(words));
+        let heard = door.send(client, &encode_command(words));
         assert!(heard.starts_with("-ERR") && heard.contains("takes too long"), "{heard:.99}");
     }
 }
 
 #[test]
 fn a_command_is_rejected_if_its_acl_patterns_are_too_slow() {
-    let ((mut door, [client, ..]), [pattern, channel]) = (setup(), slow_match());
+    let ((mut door, [client, ..]), [pattern, channel]) = (harness_with_clients(), slow_match());
     door.send(
         client,
-        &command(&["ACL", "SETUSER", "u", "on", ">pw", "+@all", &format!("&{pattern}")]),
+        &encode_command(&["ACL", "SETUSER", "u", "on", ">pw", "+@all", &format!("&{pattern}")]),
     );
     assert_eq!(door.send(client, "AUTH u pw\r\n"), "+OK\r\n");
-    let heard = door.send(client, &command(&["PUBLISH", &channel, "m"]));
+    let heard = door.send(client, &encode_command(&["PUBLISH", &channel, "m"]));
     assert!(heard.starts_with("-NOPERM") && heard.contains("take too long"), "{heard}");
 }
 
 #[test]
 fn very_many_prefixes_are_tracked_unless_two_overlap() {
-    let (mut door, [client, ..]) = setup();
+    let (mut door, [client, ..]) = harness_with_clients();
     let mut track = |prefixes: &[&str]| {
         let options = prefixes.iter().flat_map(|prefix| ["PREFIX", prefix]);
         let words: Vec<_> =
             ["CLIENT", "TRACKING", "ON", "BCAST"].into_iter().chain(options).collect();
-        door.send(client, &command(&words))
+        door.send(client, &encode_command(&words))
     };
     assert!(
         track(&["z", "abc", "b", "ab", "a"])

@@ -10,7 +10,7 @@ use super::Harness;
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 
 /// A client that has set `k` to 0.
-fn start() -> (Harness, ConnectionId) {
+fn harness_with_key() -> (Harness, ConnectionId) {
     let (mut door, client) = Harness::with_client();
     assert_eq!(door.send(client, "SET k 0\r\n"), "+OK\r\n");
     door.cluster.write_frames = 0;
@@ -25,19 +25,19 @@ fn bulk(value: &str) -> String {
     format!("${}\r\n{value}\r\n", value.len())
 }
 
-fn set(key: &str, value: &str) -> String {
+fn encode_set(key: &str, value: &str) -> String {
     format!("*3\r\n{}{}{}", bulk("SET"), bulk(key), bulk(value))
 }
 
-fn for_each(count: u32, text: impl Fn(u32) -> String) -> String {
+fn numbered(count: u32, text: impl Fn(u32) -> String) -> String {
     (1..=count).map(text).collect()
 }
 
 #[test]
 fn reads_behind_writes_share_their_frames() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     let heard = door.send(client, &"INCR k\r\nGET k\r\n".repeat(2_000));
-    assert_eq!(heard, for_each(2_000, |n| format!(":{n}\r\n{}", bulk(&n.to_string()))));
+    assert_eq!(heard, numbered(2_000, |n| format!(":{n}\r\n{}", bulk(&n.to_string()))));
     assert_eq!(frame_counts(&door), (18, 0));
     assert_eq!(door.send(client, "DEL k\r\nGET k\r\n"), ":1\r\n$-1\r\n");
     let info = door.send(client, "INFO stats\r\n");
@@ -46,14 +46,14 @@ fn reads_behind_writes_share_their_frames() {
 
 #[test]
 fn writes_behind_reads_wait_once() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     let heard = door.send(client, &"GET k\r\nINCR k\r\n".repeat(2_000));
-    assert_eq!(heard, for_each(2_000, |n| format!("{}:{n}\r\n", bulk(&(n - 1).to_string()))));
+    assert_eq!(heard, numbered(2_000, |n| format!("{}:{n}\r\n", bulk(&(n - 1).to_string()))));
     assert_eq!(frame_counts(&door), (17, 1));
     door.send(client, "GET k\r\n");
     assert_eq!(frame_counts(&door), (17, 2), "a lone read stays out of the log");
 
-    let heard = door.send(client, &for_each(2_000, |n| format!("GET k{n}\r\nINCR k{n}\r\n")));
+    let heard = door.send(client, &numbered(2_000, |n| format!("GET k{n}\r\nINCR k{n}\r\n")));
     assert_eq!(heard, "$-1\r\n:1\r\n".repeat(2_000));
     let (writes, reads) = frame_counts(&door);
     assert!(writes <= 17 + 3 * 17 && reads == 3, "{writes} and {reads} frames to three groups");
@@ -61,7 +61,7 @@ fn writes_behind_reads_wait_once() {
 
 #[test]
 fn reads_are_not_logged_unless_that_saves_a_round_trip() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     door.send(client, &"SET a 1\r\nGET b\r\n".repeat(100));
     assert_eq!(door.cluster.logged_reads, 0);
     door.send(client, &format!("GET k\r\nINCR k\r\n{}", "GET b\r\n".repeat(1_000)));
@@ -70,7 +70,7 @@ fn reads_are_not_logged_unless_that_saves_a_round_trip() {
 
 #[test]
 fn large_values_and_tracked_keys_are_read_outside_the_log() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     let value = "x".repeat(5_000);
     for _ in 0..3 {
         let heard = door.send(client, &format!("SET k {value}\r\nGET k\r\n"));
@@ -84,7 +84,7 @@ fn large_values_and_tracked_keys_are_read_outside_the_log() {
 
 #[test]
 fn readonly_logs_reads_only_behind_writes() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     let heard = door.send(client, "READONLY\r\nGET k\r\nINCR k\r\nGET k\r\nGET b\r\n");
     assert_eq!(heard, "+OK\r\n$1\r\n0\r\n:1\r\n$1\r\n1\r\n$-1\r\n");
     assert_eq!(door.cluster.logged_reads, 1);
@@ -92,7 +92,7 @@ fn readonly_logs_reads_only_behind_writes() {
 
 #[test]
 fn nothing_is_logged_while_writes_are_paused() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     let operator = door.connect(2);
     door.is_partitioned = true;
     door.send(client, &format!("{}GET k\r\n", "INCR k\r\nGET k\r\n".repeat(16)));
@@ -104,7 +104,7 @@ fn nothing_is_logged_while_writes_are_paused() {
 
 #[test]
 fn reads_are_answered_when_the_disk_is_full() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     door.cluster.faults.disks_full = true;
     let heard = door.send(client, &"INCR k\r\nPING\r\nGET k\r\n".repeat(100));
     let full = "-MISCONF Errors writing to the AOF file: No space left on device\r\n";
@@ -113,29 +113,29 @@ fn reads_are_answered_when_the_disk_is_full() {
 
 #[test]
 fn reads_and_deletes_work_in_order_when_memory_is_full() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     door.cluster.memory_full = true;
     let said = "INCR k\r\nGET k\r\nDEL k\r\nGET k\r\nSET k 1\r\n";
     assert_eq!(door.send(client, said), format!("{OOM}$1\r\n0\r\n:1\r\n$-1\r\n{OOM}"));
-    door.gateway.received(client, said.as_bytes(), door.now);
-    door.gateway.closed(client);
+    door.gateway.on_input(client, said.as_bytes(), door.now);
+    door.gateway.on_close(client);
     door.run_until_idle();
     assert_eq!(door.gateway.cx.connections.len(), 0, "the fallback ends without its client too");
 }
 
 #[test]
 fn a_refused_read_is_not_repeated_behind_a_later_write() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     door.cluster.memory_full = true;
     // The large value fills a frame, so the delete has one of its own, which is accepted.
-    let said = format!("INCR k\r\nGET k\r\n{}DEL k\r\n", set("k", &"x".repeat(1 << 20)));
+    let said = format!("INCR k\r\nGET k\r\n{}DEL k\r\n", encode_set("k", &"x".repeat(1 << 20)));
     let expected = format!("{OOM}-TRYAGAIN the servers are overloaded\r\n{OOM}:1\r\n");
     assert_eq!(door.send(client, &said), expected);
 }
 
 #[test]
 fn a_read_never_reports_an_unknown_outcome() {
-    let (mut door, client) = start();
+    let (mut door, client) = harness_with_key();
     door.is_partitioned = true;
     door.send(client, &"INCR k\r\nGET k\r\n".repeat(2));
     door.now = door.now + Micros::from_secs(5);
@@ -176,7 +176,7 @@ fn order_holds_while_slots_move_and_sessions_end() {
                 write!(said, "{name} {{{tag}}}{id}\r\n").expect("a string");
             }
             let client = door.connect(id);
-            door.gateway.received(client, said.as_bytes(), door.now);
+            door.gateway.on_input(client, said.as_bytes(), door.now);
             (client, expected)
         });
         door.run_until_idle();

@@ -4,27 +4,28 @@ use std::rc::Rc;
 
 use sunstar_base::{Change, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_fake_cluster::cluster::Faults;
-use sunstar_wire::pubsub::{BatchId, Interest, Kind, Request, ToBroker, ToGateway};
+use sunstar_wire::pubsub::{BatchId, ChannelFilter, Kind, Request, ToBroker, ToGateway};
 
 use super::cores::Node;
 use super::{Harness, Output, test_view};
 
 impl Harness {
-    /// Simulates a broker without other gateways. Batches with run 0 stand for requests from another node.
+    /// Simulates a broker without other gateways. Batches with `run_id` 0 stand for requests from another node.
     pub(super) fn run_fake_broker(&mut self, message: ToBroker) {
         let answer = match message {
             ToBroker::Submit(number, _, batch) => {
-                ToGateway::Serve(BatchId { run_id: 1, number }, batch)
+                ToGateway::ServeBatch(BatchId { run_id: 1, number }, batch)
             }
-            ToBroker::Served(BatchId { run_id: 0, .. }, _) => return,
-            ToBroker::Served(id, answers) => ToGateway::Done(id.number, answers),
+            ToBroker::BatchServed(BatchId { run_id: 0, .. }, _) => return,
+            ToBroker::BatchServed(id, answers) => ToGateway::BatchDone(id.number, answers),
         };
-        self.gateway.on_broker(answer, self.now);
+        self.gateway.on_broker_message(answer, self.now);
     }
 
     /// Makes the gateway serve a request as if it came from another node.
     pub(super) fn serve(&mut self, request: Request<'_>) {
-        self.gateway.on_broker(ToGateway::Serve(batch_id(0), request.into()), self.now);
+        self.gateway
+            .on_broker_message(ToGateway::ServeBatch(batch_id(0), request.into()), self.now);
         self.drain_outputs();
     }
 
@@ -32,7 +33,7 @@ impl Harness {
     #[track_caller]
     pub(super) fn check(&mut self, client: ConnectionId, commands: &str, expected: &str) {
         let heard = self.send(client, &format!("{commands};").replace(';', "\r\n"));
-        assert_eq!(compact(&heard), expected);
+        assert_eq!(one_line(&heard), expected);
     }
 }
 
@@ -41,11 +42,11 @@ const fn batch_id(number: u64) -> BatchId {
 }
 
 /// Joins RESP output into one line, without the lengths of bulk strings.
-fn compact(heard: &str) -> String {
+fn one_line(heard: &str) -> String {
     heard.lines().filter(|it| !it.starts_with('$') || *it == "$-1").collect::<Vec<_>>().join(" ")
 }
 
-fn setup() -> (Harness, ConnectionId, ConnectionId) {
+fn harness_with_clients() -> (Harness, ConnectionId, ConnectionId) {
     let mut door = Harness::new(Faults::default());
     let (client, other) = (door.connect(1), door.connect(2));
     (door, client, other)
@@ -53,7 +54,7 @@ fn setup() -> (Harness, ConnectionId, ConnectionId) {
 
 #[test]
 fn channels_patterns_and_shard_channels_are_independent() {
-    let (mut door, client, other) = setup();
+    let (mut door, client, other) = harness_with_clients();
     door.check(client, "SUBSCRIBE a a", "*3 subscribe a :1 *3 subscribe a :1");
     door.check(client, "PSUBSCRIBE a*;SSUBSCRIBE a", "*3 psubscribe a* :2 *3 ssubscribe a :1");
     door.check(other, "PUBLISH a 1;PUBLISH b 2;SPUBLISH a 3", ":2 :0 :1");
@@ -72,14 +73,14 @@ fn channels_patterns_and_shard_channels_are_independent() {
 
 #[test]
 fn a_message_never_splits_the_reply_to_exec() {
-    let (mut door, client, _) = setup();
+    let (mut door, client, _) = harness_with_clients();
     door.send(client, "HELLO 3\r\nSUBSCRIBE a\r\nMULTI\r\nPUBLISH a 1\r\nPING\r\n");
     door.check(client, "EXEC;PUBLISH a 2", "*2 :1 +PONG >3 message a 1 :1 >3 message a 2");
 }
 
 #[test]
 fn a_message_waits_for_the_writes_before_it() {
-    let (mut door, client, other) = setup();
+    let (mut door, client, other) = harness_with_clients();
     door.check(client, "SET k 0;SUBSCRIBE a", "+OK *3 subscribe a :1");
     door.is_partitioned = true;
     door.check(other, "SET k 1;PUBLISH a done", "");
@@ -90,7 +91,7 @@ fn a_message_waits_for_the_writes_before_it() {
 
 #[test]
 fn a_slow_subscriber_is_closed_and_a_silent_one_is_not() {
-    let (mut door, client, other) = setup();
+    let (mut door, client, other) = harness_with_clients();
     door.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 50 0 0' timeout 1", "+OK");
     door.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
     door.unread_bytes.insert(client, 0);
@@ -106,7 +107,7 @@ fn a_slow_subscriber_is_closed_and_a_silent_one_is_not() {
 
 #[test]
 fn a_message_loss_closes_only_earlier_subscribers() {
-    let (mut door, early, late) = setup();
+    let (mut door, early, late) = harness_with_clients();
     for client in [early, late] {
         door.send(client, "SUBSCRIBE a\r\n");
         door.now = door.now + Micros(10);
@@ -117,7 +118,7 @@ fn a_message_loss_closes_only_earlier_subscribers() {
 
 #[test]
 fn pieces_of_several_messages_are_put_together() {
-    let (mut door, client, _) = setup();
+    let (mut door, client, _) = harness_with_clients();
     door.send(client, "SUBSCRIBE a\r\nPSUBSCRIBE b*\r\n");
     for (number, channel) in [(1, b"a"), (2, b"b"), (3, b"c")] {
         door.serve(Request::Begin(batch_id(number), Kind::Channel, channel, 4));
@@ -133,7 +134,7 @@ fn pieces_of_several_messages_are_put_together() {
 #[test]
 fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
     for (length, offset, wait) in [(101, 99, 0), (100, 98, 0), (100, 99, 30)] {
-        let (mut door, client, other) = setup();
+        let (mut door, client, other) = harness_with_clients();
         door.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 100 0 0'", "+OK");
         door.send(other, "SUBSCRIBE b\r\n");
         door.send(client, "SUBSCRIBE a\r\n");
@@ -149,7 +150,7 @@ fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
 
 #[test]
 fn shard_channels_follow_their_slot() {
-    let (mut door, client, _) = setup();
+    let (mut door, client, _) = harness_with_clients();
     assert!(door.send(client, "SSUBSCRIBE foo hello\r\n").starts_with("-CROSSSLOT"));
     door.send(client, "SSUBSCRIBE foo\r\nSSUBSCRIBE hello\r\n");
     let mut moved = test_view(|group| Some(group.into()));
@@ -162,7 +163,7 @@ fn shard_channels_follow_their_slot() {
 
 #[test]
 fn subscriptions_need_permission_and_end_when_it_is_revoked() {
-    let (mut door, client, admin) = setup();
+    let (mut door, client, admin) = harness_with_clients();
     door.check(admin, "ACL SETUSER u on nopass ~* +@all &a* &b", "+OK");
     door.check(client, "AUTH u x;PUBLISH ab c", "+OK :0");
     for command in
@@ -182,12 +183,15 @@ fn invalidations_are_redirected_within_and_between_cores() {
         let mut node = Node::new(2);
         let (client, target) = (node.cores[0].connect(1), node.cores[core].connect(2));
         let change = |node: &mut Node, changes| {
-            node.cores[0].gateway.keys_changed(changes);
+            node.cores[0].gateway.on_keys_changed(changes);
             node.cores[0].gateway.end_turn();
             node.run_until_idle();
         };
         let refused = node.send(0, client, "CLIENT TRACKING ON REDIRECT 9\r\nCLIENT GETREDIR\r\n");
-        assert_eq!(compact(&refused), "-ERR The client ID you want redirect to does not exist :-1");
+        assert_eq!(
+            one_line(&refused),
+            "-ERR The client ID you want redirect to does not exist :-1"
+        );
         node.send(core, target, "SUBSCRIBE __redis__:invalidate\r\n");
         assert_eq!(
             node.send(0, client, &format!("CLIENT TRACKING ON REDIRECT {id}\r\n")),
@@ -204,7 +208,7 @@ fn invalidations_are_redirected_within_and_between_cores() {
 }
 
 /// Drains the gateway's broker requests, which must all announce subscription filters. Returns their tickets and filters.
-fn announcements(door: &mut Harness) -> Vec<(u64, Interest)> {
+fn take_announced_filters(door: &mut Harness) -> Vec<(u64, ChannelFilter)> {
     let mut all = Vec::new();
     while let Some(output) = door.gateway.poll() {
         assert!(!matches!(output, Output::Send { .. }), "{output:?}");
@@ -212,7 +216,7 @@ fn announcements(door: &mut Harness) -> Vec<(u64, Interest)> {
             let Some(Request::SetFilter(_, bits)) = batch.requests().next() else {
                 panic!("{batch:?}")
             };
-            all.push((ticket, Interest(*bits)));
+            all.push((ticket, ChannelFilter(*bits)));
         }
     }
     all
@@ -224,21 +228,23 @@ fn a_subscription_is_confirmed_once_the_brokers_know_it() {
     let (client, other) = (door.connect(1), door.connect(2));
     door.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
     let unheard = Request::Publish(Kind::Channel, b"b", b"x");
-    door.gateway
-        .on_broker(ToGateway::Serve(batch_id(0), [unheard; 100].into_iter().collect()), door.now);
-    let mut interest = Interest::NONE;
-    interest.insert(Interest::bit_of(Kind::Channel, b"a"));
-    assert_eq!(announcements(&mut door), [(1, interest.clone())]);
+    door.gateway.on_broker_message(
+        ToGateway::ServeBatch(batch_id(0), [unheard; 100].into_iter().collect()),
+        door.now,
+    );
+    let mut interest = ChannelFilter::NONE;
+    interest.insert(ChannelFilter::bit_of(Kind::Channel, b"a"));
+    assert_eq!(take_announced_filters(&mut door), [(1, interest.clone())]);
 
-    door.gateway.received(client, b"SUBSCRIBE b\r\nPING\r\n", door.now);
-    door.gateway.received(other, b"SUBSCRIBE b\r\n", door.now);
-    interest.insert(Interest::bit_of(Kind::Channel, b"b"));
-    assert_eq!(announcements(&mut door), [(2, interest.clone()), (3, interest)]);
+    door.gateway.on_input(client, b"SUBSCRIBE b\r\nPING\r\n", door.now);
+    door.gateway.on_input(other, b"SUBSCRIBE b\r\n", door.now);
+    interest.insert(ChannelFilter::bit_of(Kind::Channel, b"b"));
+    assert_eq!(take_announced_filters(&mut door), [(2, interest.clone()), (3, interest)]);
     door.serve(unheard);
     assert_eq!(door.take_replies(client), "");
-    door.gateway.closed(other);
+    door.gateway.on_close(other);
     for ticket in 1..=3 {
-        door.gateway.on_broker(ToGateway::Done(ticket, Vec::new()), door.now);
+        door.gateway.on_broker_message(ToGateway::BatchDone(ticket, Vec::new()), door.now);
     }
     door.check(client, "RESET", "*3 subscribe b :2 *3 message b x *2 pong  +RESET");
     door.check(

@@ -8,7 +8,7 @@ const NOAUTH: &str = "-NOAUTH Authentication required.";
 
 impl Harness {
     /// The messages that a client has got, without their framing.
-    fn messages(&mut self, client: ConnectionId) -> Vec<String> {
+    fn take_messages(&mut self, client: ConnectionId) -> Vec<String> {
         self.take_replies(client).lines().filter(|it| it.contains(' ')).map(str::to_owned).collect()
     }
 
@@ -21,7 +21,7 @@ impl Harness {
 }
 
 /// Returns a gateway and a plain client, with node 2 leading every group.
-fn setup() -> (Harness, ConnectionId) {
+fn harness_with_client() -> (Harness, ConnectionId) {
     let mut door = Harness::new(Faults::default());
     let client = door.connect_plain(1);
     door.set_nodes_down(&[], |_| Some(2));
@@ -31,7 +31,7 @@ fn setup() -> (Harness, ConnectionId) {
 
 #[test]
 fn an_unqueried_sentinel_announces_failure_and_recovery() {
-    let (mut door, client) = setup();
+    let (mut door, client) = harness_with_client();
     let [by_pattern, to_all] = [2, 3].map(|it| door.connect_plain(it));
     door.send(client, "SUBSCRIBE +switch-master\r\n");
     door.send(by_pattern, "PSUBSCRIBE [-+]sdown\r\n");
@@ -41,8 +41,8 @@ fn an_unqueried_sentinel_announces_failure_and_recovery() {
     assert_eq!(door.take_replies(client), "", "the election is waited for");
     door.set_nodes_down(&[2], |_| Some(3));
     door.pass_millis(600);
-    assert_eq!(door.messages(client), ["mymaster h2 6372 h3 6373"]);
-    assert_eq!(door.messages(by_pattern), ["slave h2:6372 h2 6372 @ mymaster h3 6373"]);
+    assert_eq!(door.take_messages(client), ["mymaster h2 6372 h3 6373"]);
+    assert_eq!(door.take_messages(by_pattern), ["slave h2:6372 h2 6372 @ mymaster h3 6373"]);
     assert_eq!(door.take_replies(to_all), "", "nobody uses Sentinel");
 
     door.serve(Request::Command(0, b"SENTINEL ASKED FOR mymaster\r\n"));
@@ -50,21 +50,21 @@ fn an_unqueried_sentinel_announces_failure_and_recovery() {
     door.pass_millis(600);
     assert_eq!(door.take_replies(client), "");
     assert!(door.take_replies(by_pattern).contains("\r\n-sdown\r\n"));
-    assert_eq!(door.messages(to_all), ["slave h2:6372 h2 6372 @ mymaster h3 6373"]);
+    assert_eq!(door.take_messages(to_all), ["slave h2:6372 h2 6372 @ mymaster h3 6373"]);
 }
 
 #[test]
 fn a_loss_is_announced_although_most_keys_stay_without_a_leader() {
-    let (mut door, client) = setup();
+    let (mut door, client) = harness_with_client();
     door.send(client, "SUBSCRIBE +switch-master\r\n");
     door.set_nodes_down(&[2], |_| None);
     door.pass_millis(4_000);
-    assert_eq!(door.messages(client), ["mymaster h2 6372 h1 6371"]);
+    assert_eq!(door.take_messages(client), ["mymaster h2 6372 h1 6371"]);
 }
 
 #[test]
 fn a_mere_election_and_a_time_in_the_minority_are_not_announced() {
-    let (mut door, client) = setup();
+    let (mut door, client) = harness_with_client();
     door.send(client, "SUBSCRIBE +switch-master +sdown -sdown\r\n");
     for (down, leader, millis) in [
         (&[][..], Some(3), 1_000),
@@ -81,7 +81,7 @@ fn a_mere_election_and_a_time_in_the_minority_are_not_announced() {
 
 #[test]
 fn the_replicas_are_the_other_nodes() {
-    let (mut door, client) = setup();
+    let (mut door, client) = harness_with_client();
     door.set_nodes_down(&[3], |_| Some(2));
     for command in ["SENTINEL REPLICAS a", "SENTINEL SLAVES a"] {
         let mut values = |field| door.field_values(client, command, field);
@@ -95,7 +95,7 @@ fn the_replicas_are_the_other_nodes() {
 
 #[test]
 fn with_replica_role_one_master_is_reported_and_announced() {
-    let (mut door, client) = setup();
+    let (mut door, client) = harness_with_client();
     let (listener, for_cluster) = (door.connect_plain(2), door.connect(3));
     door.send(listener, "SUBSCRIBE +switch-master\r\n");
     door.check(client, "ROLE;CONFIG SET sentinel-replica-role yes", "*3 master :0 *0 +OK");
@@ -108,12 +108,12 @@ fn with_replica_role_one_master_is_reported_and_announced() {
     door.set_nodes_down(&[], |_| Some(1));
     door.pass_millis(600);
     door.check(client, "ROLE", "*3 master :0 *0");
-    assert_eq!(door.messages(listener), ["mymaster h2 6372 h1 6371"]);
+    assert_eq!(door.take_messages(listener), ["mymaster h2 6372 h1 6371"]);
 }
 
 #[test]
 fn the_mode_is_sentinel_on_a_connection_that_uses_nothing_else() {
-    let (mut door, _) = setup();
+    let (mut door, _) = harness_with_client();
     for (number, (commands, mode)) in (2..).zip([
         ("HELLO 2;SENTINEL MASTERS;INFO replication", "sentinel"),
         ("CLIENT SETNAME a;CONFIG GET timeout;SENTINEL MASTERS", "standalone"),
@@ -128,7 +128,7 @@ fn the_mode_is_sentinel_on_a_connection_that_uses_nothing_else() {
 
 #[test]
 fn sentinel_without_password_allows_only_discovery() {
-    let (mut door, admin) = setup();
+    let (mut door, admin) = harness_with_client();
     door.check(admin, "CONFIG SET requirepass secret;ACL SETUSER app on nopass", "+OK +OK");
     let [stranger, user] = [2, 3].map(|it| door.connect_plain(it));
     let ask = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
@@ -155,12 +155,12 @@ fn sentinel_without_password_allows_only_discovery() {
     assert_eq!(open, ["client|setinfo", "client|setname", "ping", "punsubscribe", "unsubscribe"]);
     assert!(door.send(stranger, "HELLO 3\r\n").starts_with("%7"));
     door.send(stranger, "SENTINEL MASTER invented\r\n");
-    assert!(door.gateway.sentinel.names.iter().eq(["mymaster"]));
+    assert!(door.gateway.sentinel.master_names.iter().eq(["mymaster"]));
 }
 
 #[test]
 fn an_unauthenticated_subscriber_gets_only_announcements() {
-    let (mut door, admin) = setup();
+    let (mut door, admin) = harness_with_client();
     door.check(
         admin,
         "CONFIG SET sentinel-without-password yes;CONFIG SET requirepass a",
@@ -179,7 +179,7 @@ fn an_unauthenticated_subscriber_gets_only_announcements() {
     assert_eq!(door.closed, [silent]);
     door.set_nodes_down(&[2], |_| Some(3));
     door.pass_millis(600);
-    assert_eq!(door.messages(stranger)[..2], ["mymaster h2 6372 h3 6373"; 2]);
+    assert_eq!(door.take_messages(stranger)[..2], ["mymaster h2 6372 h3 6373"; 2]);
 
     door.check(admin, "CONFIG SET sentinel-without-password no", "+OK");
     door.set_nodes_down(&[], |_| Some(3));

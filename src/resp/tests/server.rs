@@ -136,13 +136,13 @@ fn commands_and_subcommands_are_described_alike() {
 /// The replies are those of Redis 7.2.11.
 #[test]
 fn the_keys_of_malformed_commands_are_those_that_redis_names() {
-    const INVALID: &str = "-ERR Invalid arguments specified for command";
+    const INVALID_ARGS: &str = "-ERR Invalid arguments specified for command";
     let (mut door, client) = Harness::with_client();
     for (command, keys) in [
         ("ZUNIONSTORE d 1 a", "*2 *2 d *2 +OW +update *2 a *2 +RO +access"),
-        ("ZUNIONSTORE d 0 a", INVALID),
-        ("ZUNIONSTORE d 2 a", INVALID),
-        ("ZUNIONSTORE d x a", INVALID),
+        ("ZUNIONSTORE d 0 a", INVALID_ARGS),
+        ("ZUNIONSTORE d 2 a", INVALID_ARGS),
+        ("ZUNIONSTORE d x a", INVALID_ARGS),
         ("ZUNIONSTORE d +1 a", "*2 *2 a *0 *2 d *0"),
         ("ZUNION 01 a", "*1 *2 a *0"),
         ("ZUNION 1.5 a", "*1 *2 a *0"),
@@ -150,7 +150,7 @@ fn the_keys_of_malformed_commands_are_those_that_redis_names() {
         ("EVAL x 01 a", "*1 *2 a *0"),
         ("EVAL x 5 a", "*0"),
         ("XREAD STREAMS a b 0", "*1 *2 a *2 +RO +access"),
-        ("XREAD COUNT 1 STREAMS a", INVALID),
+        ("XREAD COUNT 1 STREAMS a", INVALID_ARGS),
         ("SORT a LIMIT STORE b", "*1 *2 a *2 +RO +access"),
         ("SORT a STOREDIST STORE b", "*2 *2 a *2 +RO +access *2 b *2 +OW +update"),
         ("GEORADIUS a 1 1 1 m GET STORE b", "*2 *2 a *2 +RO +access *2 b *2 +OW +update"),

@@ -75,17 +75,17 @@ fn a_plain_listener_fails_health_checks_in_a_minority() {
 
 #[test]
 fn short_loading_delays_pong_and_long_loading_rejects() {
-    const ERROR: &str = "-LOADING Redis is loading the dataset in memory (40% done)\r\n";
+    const LOADING: &str = "-LOADING Redis is loading the dataset in memory (40% done)\r\n";
     let (mut door, client) = Harness::with_client();
     door.gateway.set_loading(Some(Loading::new(40, false)), door.now);
     let info = door.send(client, "INFO\r\n");
     assert!(
         info.contains("loading:1\r\nloading_loaded_perc:40\r\n") && !info.contains("role:master")
     );
-    assert_eq!(door.send(client, "PING\r\n"), ERROR);
+    assert_eq!(door.send(client, "PING\r\n"), LOADING);
     assert_eq!(door.send(client, "SET k 1\r\n"), "+OK\r\n", "other nodes lead");
     door.gateway.set_loading(Some(Loading::new(40, true)), door.now);
-    assert_eq!(door.send(client, "INCR k\r\nCLIENT SETNAME a\r\n"), format!("{ERROR}+OK\r\n"));
+    assert_eq!(door.send(client, "INCR k\r\nCLIENT SETNAME a\r\n"), format!("{LOADING}+OK\r\n"));
     assert!(door.send(client, "MULTI\r\nINCR k\r\nEXEC\r\n").contains("-EXECABORT"));
     door.gateway.set_loading(None, door.now);
     assert_eq!(door.send(client, "GET k\r\nPING\r\n"), "$1\r\n1\r\n+PONG\r\n");
@@ -196,7 +196,7 @@ fn a_new_connection_waits_for_a_majority_and_is_then_closed() {
             assert_eq!(door.closed.last(), Some(&client));
         }
         let lucky = door.connect_plain(4);
-        door.gateway.received(lucky, b"INCR k\r\n", door.now);
+        door.gateway.on_input(lucky, b"INCR k\r\n", door.now);
         door.pass_millis(1_000);
         door.set_nodes_down(&[], |_| Some(1));
         door.install_users(&UserTable::default(), Freshness::Current);

@@ -3,18 +3,19 @@
 use sunstar_base::{ClusterVersion, ConnectionId, Micros};
 
 use super::Harness;
-use crate::protocol::NO_MEMORY;
+use crate::protocol::OOM_ERROR;
 
 const MIB: usize = 1 << 20;
 const VALUE_REFUSED: &str = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
-const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
+const EXECABORT_REPLY: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
 
-pub(super) fn bulk(text: &str) -> String {
+pub(super) fn bulk_string(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 
-pub(super) fn command(words: &[&str]) -> String {
-    format!("*{}\r\n", words.len()) + &words.iter().map(|word| bulk(word)).collect::<String>()
+pub(super) fn encode(words: &[&str]) -> String {
+    format!("*{}\r\n", words.len())
+        + &words.iter().map(|word| bulk_string(word)).collect::<String>()
 }
 
 impl Harness {
@@ -35,13 +36,13 @@ impl Harness {
 fn a_value_above_the_limit_is_refused_and_the_connection_goes_on() {
     let (mut door, client) = Harness::with_client();
     assert_eq!(door.send(client, "CONFIG SET proto-max-bulk-len 1mb\r\n"), "+OK\r\n");
-    let set = command(&["SET", "k", &"x".repeat(MIB + 1)]);
+    let set = encode(&["SET", "k", &"x".repeat(MIB + 1)]);
     let heard = door.send(client, &format!("INCR n\r\n{set}INCR n\r\n"));
     assert_eq!(heard, format!(":1\r\n{VALUE_REFUSED}:2\r\n"));
     let heard = door.send_in_chunks(client, &format!("{set}GET k\r\n"));
     assert_eq!(heard, format!("{VALUE_REFUSED}$-1\r\n"));
     let heard = door.send(client, &format!("MULTI\r\n{set}EXEC\r\n"));
-    assert_eq!(heard, format!("+OK\r\n{VALUE_REFUSED}{ABORTED}"));
+    assert_eq!(heard, format!("+OK\r\n{VALUE_REFUSED}{EXECABORT_REPLY}"));
     assert!(door.closed.is_empty());
     let heard = door.send(client, "*2\r\n$3\r\nGET\r\n$1073741825\r\n");
     assert_eq!(heard, "-ERR Protocol error: invalid bulk length\r\n", "more than any command");
@@ -57,7 +58,7 @@ fn a_length_is_refused_before_its_bytes_come() {
     assert!(door.gateway.cx.budget.used() < 100, "only what has arrived counts");
     door.limit_budget(100 * MIB);
     let third = door.connect(3);
-    assert_eq!(door.send(third, "*2\r\n$4\r\nECHO\r\n$200000000\r\n"), format!("-{NO_MEMORY}\r\n"));
+    assert_eq!(door.send(third, "*2\r\n$4\r\nECHO\r\n$200000000\r\n"), format!("-{OOM_ERROR}\r\n"));
     assert!(door.closed.is_empty());
 }
 
@@ -66,15 +67,15 @@ fn a_command_or_transaction_above_the_limit_is_refused() {
     let (mut door, client) = Harness::with_client();
     assert_eq!(door.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n"), "+OK\r\n");
     let value = "x".repeat(1_000_000);
-    let push = command(&["RPUSH", "k", &value, &value, &value]) + "PING\r\n";
+    let push = encode(&["RPUSH", "k", &value, &value, &value]) + "PING\r\n";
     let refused =
         "-ERR command exceeds maximum allowed size (client-query-buffer-limit)\r\n+PONG\r\n";
     assert_eq!(door.send(client, &push), refused);
     assert_eq!(door.send_in_chunks(client, &push), refused);
-    let sets = command(&["SET", "k", &value]).repeat(3);
+    let sets = encode(&["SET", "k", &value]).repeat(3);
     let heard = door.send_in_chunks(client, &format!("MULTI\r\n{sets}EXEC\r\n"));
     let refused = "-ERR the transaction is too large (client-query-buffer-limit)\r\n";
-    assert_eq!(heard, format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n{refused}{ABORTED}"));
+    assert_eq!(heard, format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n{refused}{EXECABORT_REPLY}"));
     assert_eq!(door.gateway.cx.budget.used(), 0);
 }
 
@@ -84,14 +85,14 @@ fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
     let other = door.connect(2);
     door.limit_budget(5 * MIB);
     let text = "x".repeat(3 * MIB);
-    let (echo, mut heard) = (command(&["ECHO", &text]), [String::new(), String::new()]);
+    let (echo, mut heard) = (encode(&["ECHO", &text]), [String::new(), String::new()]);
     for piece in echo.as_bytes().chunks(100_000) {
         for (client, heard) in [one, other].into_iter().zip(&mut heard) {
             *heard += &door.send(client, str::from_utf8(piece).expect("text"));
         }
     }
     heard.sort();
-    assert!(heard == [bulk(&text), format!("-{NO_MEMORY}\r\n")]);
+    assert!(heard == [bulk_string(&text), format!("-{OOM_ERROR}\r\n")]);
     assert_eq!(door.gateway.cx.budget.used(), 0);
 }
 
@@ -106,14 +107,14 @@ fn a_stalled_long_command_is_closed_when_memory_is_needed() {
             door.run_until_idle();
         };
         door.limit_budget(5 * MIB);
-        let echo = command(&["ECHO", &"x".repeat(4 * MIB)]);
+        let echo = encode(&["ECHO", &"x".repeat(4 * MIB)]);
         door.send_in_chunks(stalled, &echo[..3 * MIB]);
         pass(&mut door, 60);
         assert!(door.closed.is_empty(), "it is in nobody's way");
         if is_wanted_elsewhere {
-            door.gateway.sync_shortage(true);
+            door.gateway.sync_memory_shortage(true);
         } else {
-            assert_eq!(door.send_in_chunks(other, &echo), format!("-{NO_MEMORY}\r\n"));
+            assert_eq!(door.send_in_chunks(other, &echo), format!("-{OOM_ERROR}\r\n"));
         }
         pass(&mut door, 1);
         assert_eq!(door.closed, [stalled]);
@@ -138,7 +139,7 @@ fn size_settings_have_the_ranges_and_errors_of_redis() {
 fn before_the_upgrade_the_earlier_limits_hold() {
     let (mut door, client) = Harness::with_client();
     door.gateway.set_version(ClusterVersion::THIRD);
-    assert_eq!(door.send(client, &command(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
+    assert_eq!(door.send(client, &encode(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
     let heard = door.send(client, "SET '' v\r\n");
     assert!(heard.starts_with("-ERR empty keys are not supported before"), "{heard}");
 }
@@ -152,7 +153,7 @@ fn commands_that_carry_no_data_take_no_long_arguments() {
         (["EVAL", &long, "0"], "-ERR the script is too long"),
         (["SET", &long, "v"], "-ERR the key has 1048577 bytes: 61440 at most"),
     ] {
-        let heard = door.send(client, &command(&words));
+        let heard = door.send(client, &encode(&words));
         assert!(heard.starts_with(error), "{heard:.99}");
     }
 }
@@ -161,9 +162,9 @@ fn commands_that_carry_no_data_take_no_long_arguments() {
 fn a_long_reply_is_sent_in_chunks_as_the_client_reads() {
     let (mut door, client) = Harness::with_client();
     let text = "0123456789".repeat(MIB / 2);
-    door.gateway.received(
+    door.gateway.on_input(
         client,
-        (command(&["ECHO", &text]) + "PING\r\nQUIT\r\n").as_bytes(),
+        (encode(&["ECHO", &text]) + "PING\r\nQUIT\r\n").as_bytes(),
         door.now,
     );
     door.drain_outputs();
@@ -176,7 +177,7 @@ fn a_long_reply_is_sent_in_chunks_as_the_client_reads() {
     door.unread_bytes.remove(&client);
     door.gateway.set_unsent_bytes(client, 0, door.now);
     door.run_until_idle();
-    assert!(heard + &door.take_replies(client) == bulk(&text) + "+PONG\r\n+OK\r\n");
+    assert!(heard + &door.take_replies(client) == bulk_string(&text) + "+PONG\r\n+OK\r\n");
     assert_eq!((door.closed.len(), door.gateway.cx.budget.used()), (1, 0));
 }
 
@@ -185,7 +186,7 @@ fn monitor_and_slow_log_truncate_a_long_command() {
     let (mut door, client) = Harness::with_client();
     let monitor = door.connect(2);
     door.send(monitor, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
-    door.send(client, &command(&["ECHO", &"x".repeat(3 * MIB)]));
+    door.send(client, &encode(&["ECHO", &"x".repeat(3 * MIB)]));
     let line = door.take_replies(monitor);
     assert!(line.len() < 2 * MIB && line.ends_with("x... (2031621 more bytes)\"\r\n"));
     assert!(door.send(client, "SLOWLOG GET 1\r\n").contains("x... (3145600 more bytes)"));

@@ -20,7 +20,7 @@ use sunstar_wire::client::{Outcome, ReplyHead, RequestBuilder};
 
 use super::tracker::Tracker;
 use crate::connection::Connection;
-use crate::context::{Content, Context};
+use crate::context::{Context, MessageBody};
 
 /// How long replies wait for a replica that lags.
 const REPLICA_WAIT_MAX: Micros = Micros::from_secs(1);
@@ -34,12 +34,12 @@ pub(crate) struct Barriers {
     /// Whether the driver forwards barrier reads to this node's replicas.
     pub(crate) is_enabled: bool,
     /// The open barriers by number, which is also the order of their deadlines.
-    open: BTreeMap<u64, Barrier>,
+    pending: BTreeMap<u64, Barrier>,
     last_number: u64,
     /// Reads to be sent, each with its barrier's number.
-    reads: VecDeque<(u64, GroupId)>,
-    /// One barrier number for each group whose changes have arrived in this event-loop turn.
-    caught_up: Vec<u64>,
+    unsent_reads: VecDeque<(u64, GroupId)>,
+    /// The barriers that have received a group's key changes in this event-loop turn, listed once per group.
+    group_arrivals: Vec<u64>,
     /// The numbers of the completed barriers, whose connections may be resumed.
     finished: Vec<u64>,
 }
@@ -49,22 +49,22 @@ struct Barrier {
     connection: ConnectionId,
     deadline: Time,
     /// How many groups' changes have not arrived yet; `None` until the reads are sent.
-    pending: Option<usize>,
+    groups_left: Option<usize>,
 }
 
 impl Barriers {
     pub(crate) fn is_busy(&self) -> bool {
-        !self.open.is_empty()
+        !self.pending.is_empty()
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.open.first_key_value().map(|(_, barrier)| barrier.deadline)
+        self.pending.first_key_value().map(|(_, barrier)| barrier.deadline)
     }
 
     /// Begins or ends one barrier, if that is due. Call it only after the tracker has sent all due invalidations.
     #[inline]
     pub(crate) fn maybe_advance(&mut self, cx: &mut Context, tracker: &Tracker) -> bool {
-        if let Some(connection) = cx.outbox.at_barrier.pop() {
+        if let Some(connection) = cx.outbox.awaiting_invalidations.pop() {
             self.begin(cx, tracker, connection);
         } else if let Some(number) = self.finished.pop() {
             self.end(cx, number);
@@ -82,35 +82,37 @@ impl Barriers {
             self.last_number += 1;
             self.last_number
         });
-        let new = Barrier { connection, deadline: cx.now + REPLICA_WAIT_MAX, pending: None };
-        let barrier = self.open.entry(number).or_insert(new);
-        if barrier.pending.is_some() || !writes.unfinished.is_empty() {
+        let new = Barrier { connection, deadline: cx.now + REPLICA_WAIT_MAX, groups_left: None };
+        let barrier = self.pending.entry(number).or_insert(new);
+        if barrier.groups_left.is_some() || !writes.unfinished_jobs.is_empty() {
             return;
         }
         writes.groups.retain(|&group| self.is_enabled && tracker.receives_changes(group));
-        barrier.pending = Some(writes.groups.len());
-        self.reads.extend(writes.groups.iter().map(|&group| (number, group)));
+        barrier.groups_left = Some(writes.groups.len());
+        self.unsent_reads.extend(writes.groups.iter().map(|&group| (number, group)));
         self.finished.extend(writes.groups.is_empty().then_some(number));
     }
 
     fn end(&mut self, cx: &mut Context, number: u64) {
-        let Some(Barrier { connection, pending, .. }) = self.open.remove(&number) else { return };
+        let Some(Barrier { connection, groups_left, .. }) = self.pending.remove(&number) else {
+            return;
+        };
         let Some(state) = cx.connections.get_mut(connection) else { return };
         let Some(writes) = state.own_writes().filter(|it| it.barrier == Some(number)) else {
             return;
         };
-        writes.needs_flush |= pending != Some(0);
+        writes.needs_flush |= groups_left != Some(0);
         state.leave_barrier();
-        cx.resume(connection);
+        cx.resume_connection(connection);
     }
 
     pub(crate) fn has_reads(&self) -> bool {
-        !self.reads.is_empty()
+        !self.unsent_reads.is_empty()
     }
 
     /// The next read of a barrier, as a frame for this core's reactor.
     pub(crate) fn take_read(&mut self) -> Option<AlignedBuf> {
-        let (number, group) = self.reads.pop_front()?;
+        let (number, group) = self.unsent_reads.pop_front()?;
         let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
         builder.push_get(BARRIER_READ_KEY);
         builder.encode_read(number, group, &mut frame);
@@ -125,18 +127,19 @@ impl Barriers {
         } else if core == cx.settings.core {
             self.mark_caught_up(head.request);
         } else {
-            cx.send_to(core, Content::Barrier(head.request));
+            cx.send_to(core, MessageBody::Barrier(head.request));
         }
     }
 
     /// Records that one more group's changes for a barrier will have arrived by the end of this event-loop turn.
     pub(crate) fn mark_caught_up(&mut self, number: u64) {
-        self.caught_up.push(number);
+        self.group_arrivals.push(number);
     }
 
     pub(crate) fn end_turn(&mut self) {
-        while let Some(number) = self.caught_up.pop() {
-            if let Some(Barrier { pending: Some(awaited), .. }) = self.open.get_mut(&number) {
+        while let Some(number) = self.group_arrivals.pop() {
+            if let Some(Barrier { groups_left: Some(awaited), .. }) = self.pending.get_mut(&number)
+            {
                 *awaited -= 1;
                 self.finished.extend((*awaited == 0).then_some(number));
             }
@@ -144,7 +147,7 @@ impl Barriers {
     }
 
     pub(crate) fn tick(&mut self, now: Time) {
-        let late = self.open.iter().take_while(|(_, barrier)| barrier.deadline <= now);
+        let late = self.pending.iter().take_while(|(_, barrier)| barrier.deadline <= now);
         self.finished.extend(late.map(|(number, _)| number));
     }
 }

@@ -6,5 +6,5 @@ mod redirect;
 mod tracker;
 
 pub(crate) use barriers::Barriers;
-pub(crate) use redirect::{is_found, target_gone};
+pub(crate) use redirect::{is_target_found, target_gone};
 pub(crate) use tracker::{Tracker, record_executed, record_write};

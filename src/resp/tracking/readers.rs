@@ -5,10 +5,10 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use sunstar_base::ConnectionId;
 
-/// Roughly the bytes that a tracked key costs besides its name; `READER_COST` is added for each of its readers.
+/// Roughly the bytes that a tracked key costs besides its name; `BYTES_PER_READER` is added for each of its readers.
 const KEY_OVERHEAD: usize = 96;
 
-const READER_COST: usize = size_of::<ConnectionId>();
+const BYTES_PER_READER: usize = size_of::<ConnectionId>();
 
 /// The clients that have read each key since it last changed.
 #[derive(Debug, Default)]
@@ -21,19 +21,19 @@ impl Readers {
     pub(super) fn add(&mut self, key: &[u8], reader: ConnectionId) {
         let Some(readers) = self.by_key.get_mut(key) else {
             self.by_key.insert(key.to_vec(), vec![reader]);
-            self.bytes += key.len() + KEY_OVERHEAD + READER_COST;
+            self.bytes += key.len() + KEY_OVERHEAD + BYTES_PER_READER;
             return;
         };
         if let Err(at) = readers.binary_search(&reader) {
             readers.insert(at, reader);
-            self.bytes += READER_COST;
+            self.bytes += BYTES_PER_READER;
         }
     }
 
     pub(super) fn take(&mut self, key: &[u8]) -> Vec<ConnectionId> {
         let readers = self.by_key.remove(key).unwrap_or_default();
         if !readers.is_empty() {
-            self.bytes -= key.len() + KEY_OVERHEAD + readers.len() * READER_COST;
+            self.bytes -= key.len() + KEY_OVERHEAD + readers.len() * BYTES_PER_READER;
         }
         readers
     }

@@ -5,15 +5,14 @@ use sunstar_wire::resp::Protocol;
 
 use super::tracker::Tracker;
 use crate::connection::{StaleKeys, Tracking, TrackingOptions, write_invalidation};
-use crate::context::{Content, Context, CoreReply};
+use crate::context::{Context, CoreReply, MessageBody};
 
-/// Whether one of the cores has found the target of a `REDIRECT`.
-pub(crate) fn is_found(parts: &[CoreReply]) -> bool {
+pub(crate) fn is_target_found(parts: &[CoreReply]) -> bool {
     parts.iter().any(|part| matches!(part, CoreReply::TargetFound(true)))
 }
 
 impl Tracker {
-    /// Whether this core has the client, which is then remembered as a target.
+    /// Whether the client with the ID `target` is on this core. If so, records it as a `REDIRECT` target.
     pub(crate) fn find_target(&mut self, cx: &mut Context, target: u64) -> bool {
         let found = cx.connections.iter().find(|it| it.client.id == target && !it.is_closed);
         self.redirect_targets.extend(found.map(|state| (target, state.id)));
@@ -33,7 +32,7 @@ impl Tracker {
         parts: &[CoreReply],
     ) {
         let Some(state) = cx.connections.get_mut(connection) else { return };
-        if is_found(parts) && !state.is_closed {
+        if is_target_found(parts) && !state.is_closed {
             state.tracking = Some(Box::new(Tracking::new(wish)));
             self.add_client(state);
         } else if state.tracking.is_none() {
@@ -42,18 +41,18 @@ impl Tracker {
     }
 
     /// Passes a client's invalidations to the core of its target.
-    pub(crate) fn redirect(
+    pub(crate) fn redirect_invalidations(
         &mut self,
         cx: &mut Context,
         source: ConnectionId,
         target: u64,
-        stale: Vec<StaleKeys>,
+        stale_keys: Vec<StaleKeys>,
     ) {
         let core = cx.core_of_client(target);
         if core == cx.settings.core {
-            self.deliver_redirected(cx, core, source, target, &stale);
+            self.deliver_redirected(cx, core, source, target, &stale_keys);
         } else {
-            cx.send_to(core, Content::Invalidations { source, target, stale });
+            cx.send_to(core, MessageBody::Invalidations { source, target, stale_keys });
         }
     }
 
@@ -75,7 +74,7 @@ impl Tracker {
             }
             Some(_) => {}
             None if core == cx.settings.core => target_gone(cx, source, target),
-            None => cx.send_to(core, Content::TargetGone { source, target }),
+            None => cx.send_to(core, MessageBody::TargetGone { source, target }),
         }
     }
 }

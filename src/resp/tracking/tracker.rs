@@ -24,7 +24,7 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::readers::Readers;
 use crate::connection::{Connection, Execution, Pending, Shape, Tracking, WaitPhase};
-use crate::context::{Content, Context, Output};
+use crate::context::{Context, MessageBody, Output};
 use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Args, Verdict, keys};
@@ -36,9 +36,7 @@ const READER_TABLE_BYTES_MAX: usize = 64 << 20;
 /// One core's tracking clients, the keys that they have read, and their pending invalidations.
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
-    /// The connections that have `CLIENT TRACKING` on.
     clients: BTreeSet<ConnectionId>,
-    /// The tracking clients that use `BCAST`.
     broadcast_clients: BTreeSet<ConnectionId>,
     /// The tracking clients whose scripts read keys that are not in `readers` yet.
     script_clients: BTreeSet<ConnectionId>,
@@ -51,7 +49,6 @@ pub(crate) struct Tracker {
     new_changes: Vec<Change>,
     /// The changes whose invalidations may be sent now.
     due_changes: Vec<Change>,
-    /// The keys to invalidate for each client.
     invalidations: BTreeMap<ConnectionId, BTreeSet<Vec<u8>>>,
     /// Connections that get the invalidations of others, by client ID.
     pub(super) redirect_targets: BTreeMap<u64, ConnectionId>,
@@ -114,7 +111,7 @@ impl Tracker {
             if is_planted(PlantedBug::ChangesStayOnCore) {
                 changes.retain(|change| !matches!(change, Change::Key { .. }));
             }
-            cx.send_to(core, Content::ChangedKeys(changes));
+            cx.send_to(core, MessageBody::ChangedKeys(changes));
         }
         self.receive_changes(changes);
     }
@@ -138,7 +135,6 @@ impl Tracker {
         }
     }
 
-    /// Removes a client from the tracking clients, if it is one.
     pub(crate) fn end_tracking(&mut self, cx: &mut Context, connection: ConnectionId) {
         self.broadcast_clients.remove(&connection);
         self.invalidations.remove(&connection);
@@ -148,12 +144,11 @@ impl Tracker {
         let Self { tracking_cores, redirect_targets, .. } = std::mem::take(self);
         *self = Self { tracking_cores, redirect_targets, ..Self::default() };
         for core in cx.other_cores() {
-            cx.send_to(core, Content::HasTrackers(false));
+            cx.send_to(core, MessageBody::HasTrackers(false));
         }
         self.set_core_tracking(cx, cx.settings.core, false);
     }
 
-    /// Records whether a core has tracking clients.
     pub(crate) fn set_core_tracking(&mut self, cx: &mut Context, core: u16, tracks: bool) {
         let cores = &mut self.tracking_cores;
         let is_news = if tracks { cores.insert(core) } else { cores.remove(&core) };
@@ -177,7 +172,7 @@ impl Tracker {
             if it.runs_script() { !scripts_report } else { it.has(Flags::READONLY) }
         };
         if let Some(called) = called.filter(names_keys) {
-            keys::of(called, args).for_each(|key| tracking.record_read(key));
+            keys::find(called, args).for_each(|key| tracking.record_read(key));
         }
         if state.multi.queued.is_some() {
             return;
@@ -195,12 +190,17 @@ impl Tracker {
 
     /// Records the keys of a blocking read's attempt, if one has just started. Recording them with the reply would be
     /// too late.
-    pub(crate) fn track_try(&mut self, state: &mut Connection, called: &Command, args: Args<'_>) {
+    pub(crate) fn track_attempt(
+        &mut self,
+        state: &mut Connection,
+        called: &Command,
+        args: Args<'_>,
+    ) {
         let phase =
             state.blocking.cross_group.as_ref().filter(|_| called.is_read()).map(|it| it.phase);
-        let is_try = matches!(phase, Some(WaitPhase::Trying { .. } | WaitPhase::FinalAttempt));
+        let is_try = matches!(phase, Some(WaitPhase::Executing { .. } | WaitPhase::FinalAttempt));
         let Some(tracking) = state.tracking.as_mut().filter(|_| is_try) else { return };
-        for key in keys::of(called, args) {
+        for key in keys::find(called, args) {
             if tracking.would_track(key) {
                 self.begin_read(tracking, key.to_vec(), state.id);
             }
@@ -211,7 +211,7 @@ impl Tracker {
         if !tracking.is_broadcast() {
             self.add_reader(&key, reader);
         }
-        tracking.reads.insert(key);
+        tracking.in_flight_read_keys.insert(key);
     }
 
     /// Sends the invalidations that are due. Returns whether there were any.
@@ -314,12 +314,12 @@ pub(crate) fn record_write(state: &mut Connection, pending: &Pending, outcome: &
     if tracking.no_loop && !may_flush {
         return;
     }
-    let writes = &mut tracking.writes;
+    let writes = &mut tracking.own_writes;
     if let Outcome::Applied(applied) = outcome {
         writes.groups.insert(applied.place.group);
     } else {
         // After a failed step, a resolver may finish the transaction at any time.
-        writes.needs_flush |= !writes.unfinished.is_empty();
+        writes.needs_flush |= !writes.unfinished_jobs.is_empty();
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 
-use super::{history, is_serializable, kinds};
+use super::{anomaly_kinds, build_history, is_serializable};
 use crate::{
     Config, Flaw, Kind, Operation, Outcome, Transaction, Value, Verdict, Workload, check,
     check_with_effort, generate,
@@ -18,21 +18,21 @@ fn the_verdict_is_that_of_trying_every_order() {
     for seed in 0..SEEDS {
         let (workload, transactions) = random_history(seed);
         let listing = || transactions.iter().map(|it| it.to_json() + "\n").collect::<String>();
-        let history = history(transactions.clone());
+        let history = build_history(transactions.clone());
         // List histories must be decided without any search.
         let verdict = if workload == Workload::Lists {
             check_with_effort(&history, 0)
         } else {
             check(&history)
         };
-        let expected = has_order(&transactions.iter().collect::<Vec<_>>(), &State::new());
+        let expected = has_serial_order(&transactions.iter().collect::<Vec<_>>(), &State::new());
         assert!(!matches!(verdict, Verdict::Undecided { .. }), "seed {seed}\n{}", listing());
         assert_eq!(is_serializable(&verdict), expected, "seed {seed}: {verdict:?}\n{}", listing());
         passed += u64::from(expected);
-        found.extend(kinds(&verdict));
+        found.extend(anomaly_kinds(&verdict));
     }
     assert!((SEEDS / 4..SEEDS * 3 / 4).contains(&passed), "{passed} were serializable");
-    assert_eq!(found.len(), Kind::NoOrder as usize + 1, "only {found:?} came up");
+    assert_eq!(found.len(), Kind::NoSerialOrder as usize + 1, "only {found:?} came up");
 }
 
 fn random_history(seed: u64) -> (Workload, Vec<Transaction>) {
@@ -51,8 +51,8 @@ fn random_history(seed: u64) -> (Workload, Vec<Transaction>) {
         NoRollback,
     ];
     let shape = Config {
-        clients: random.usize(1..6),
-        keys: random.u32(1..5),
+        client_count: random.usize(1..6),
+        key_count: random.u32(1..5),
         unknown_per_mille: random.choice([0, 100, 400]).unwrap(),
         failed_per_mille: random.choice([0, 150]).unwrap(),
         flaw: random.choice(flaws).filter(|_| random.bool()),
@@ -98,8 +98,8 @@ struct KeyState {
 
 type State = BTreeMap<Value, KeyState>;
 
-/// The definition of strict serializability, without any shortcut.
-fn has_order(remaining: &[&Transaction], state: &State) -> bool {
+/// Whether a valid serial order exists, by brute force from the definition of strict serializability.
+fn has_serial_order(remaining: &[&Transaction], state: &State) -> bool {
     let counters: BTreeSet<&Value> = remaining
         .iter()
         .flat_map(|it| &it.operations)
@@ -117,14 +117,15 @@ fn has_order(remaining: &[&Transaction], state: &State) -> bool {
                 return false;
             }
             let mut state = state.clone();
-            let wrong = next.operations.iter().filter(|it| !execute(&mut state, it)).count();
+            let wrong =
+                next.operations.iter().filter(|it| !replay_operation(&mut state, it)).count();
             (wrong == 0 || next.outcome == Outcome::Unknown)
-                && has_order(&[&remaining[..at], &remaining[at + 1..]].concat(), &state)
+                && has_serial_order(&[&remaining[..at], &remaining[at + 1..]].concat(), &state)
         })
 }
 
 /// Executes one operation, and returns whether its result matches the recorded one.
-fn execute(state: &mut State, operation: &Operation) -> bool {
+fn replay_operation(state: &mut State, operation: &Operation) -> bool {
     let held = state.entry(operation.key().clone()).or_default();
     match (operation, &mut held.counter) {
         (Operation::Append { value, .. }, _) => held.list.push(value.clone()),

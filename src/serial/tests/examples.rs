@@ -1,11 +1,11 @@
 //! Histories that are small enough to judge by eye.
 
-use super::{history, is_serializable, kinds};
+use super::{anomaly_kinds, build_history, is_serializable};
 use crate::{History, Kind, Transaction, Verdict, check, check_with_effort};
 
-/// Each line is `START END OUTCOME OPERATIONS`, with `'` for `"`.
-fn parse(lines: &[&str]) -> History {
-    history(lines.iter().enumerate().map(|(client, line)| {
+/// Parses a history whose lines are `START END OUTCOME OPERATIONS`, with `'` for `"`.
+fn parse_history(lines: &[&str]) -> History {
+    build_history(lines.iter().enumerate().map(|(client, line)| {
         let line = line.replace('\'', "\"");
         let [start, end, outcome, operations] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
             panic!("{line}");
@@ -17,8 +17,8 @@ fn parse(lines: &[&str]) -> History {
     }))
 }
 
-fn report(lines: &[&str]) -> String {
-    let Verdict::Violated { anomalies, .. } = check(&parse(lines)) else {
+fn anomaly_report(lines: &[&str]) -> String {
+    let Verdict::Violated { anomalies, .. } = check(&parse_history(lines)) else {
         panic!("{lines:?} passed")
     };
     anomalies.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
@@ -33,7 +33,7 @@ fn write_skew_is_explained() {
   T2 precedes T1, because T2 missed T1's write to "y".
     T1: client 0 [0..9] ok: read "x" -> null, write "y" 1
     T2: client 1 [1..8] ok: read "y" -> null, write "x" 2"#;
-    assert_eq!(report(&lines), expected);
+    assert_eq!(anomaly_report(&lines), expected);
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_stale_read_is_explained_with_the_order_of_the_writes() {
     T1: client 1 [2..3] ok: write "x" 2
     T2: client 2 [4..5] ok: read "x" -> 1
     T3: client 0 [0..1] ok: write "x" 1"#;
-    assert_eq!(report(&lines), expected);
+    assert_eq!(anomaly_report(&lines), expected);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn half_a_transfer_is_explained_by_the_total() {
     let expected = r#"wrong-total (transfers changed the total)
   Transfers connect 2 counters, "a" among them. T1 found a total of 170 in them, but it must be 200.
     T1: client 2 [3..4] ok: read "a" -> 70, read "b" -> 100"#;
-    assert_eq!(report(&lines), expected);
+    assert_eq!(anomaly_report(&lines), expected);
 }
 
 #[test]
@@ -77,10 +77,10 @@ fn anomalies_get_their_names() {
         ),
         (Kind::PartlyApplied, &[x1_y1, x2_y2, "0 9 ok ['read','x',1],['read','y',2]"]),
         (Kind::AbortedRead, &["0 1 failed ['write','x',1]", "2 3 ok ['read','x',1]"]),
-        (Kind::RealTime, &["0 1 ok ['read','x',1]", "2 3 unknown ['write','x',1]"]),
+        (Kind::RealTimeViolation, &["0 1 ok ['read','x',1]", "2 3 unknown ['write','x',1]"]),
         (Kind::UnwrittenValue, &["0 1 ok ['increment','x',1]", "2 3 ok ['read','x','one']"]),
         (Kind::WrongCount, &["0 1 ok ['increment','x',5,-9223372036854775808]"]),
-        (Kind::NoOrder, &["0 9 ok ['increment','x',2]", "0 9 ok ['read','x',1]"]),
+        (Kind::NoSerialOrder, &["0 9 ok ['increment','x',2]", "0 9 ok ['read','x',1]"]),
         (
             Kind::StaleRead,
             &[
@@ -91,7 +91,7 @@ fn anomalies_get_their_names() {
         ),
     ];
     for (kind, lines) in examples {
-        assert_eq!(kinds(&check(&parse(lines))), [kind], "{lines:?}");
+        assert_eq!(anomaly_kinds(&check(&parse_history(lines))), [kind], "{lines:?}");
     }
 }
 
@@ -99,10 +99,10 @@ fn anomalies_get_their_names() {
 fn surprising_but_valid_histories_pass() {
     let examples: [&[&str]; 7] = [
         &[],
-        // An unknown outcome takes effect long after its client gave up, or never.
+        // A transaction with an unknown outcome may take effect long after its client gave up, or never.
         &["0 1 unknown ['append','x',1]", "2 3 ok ['read','x',[]]", "8 9 ok ['read','x',[1]]"],
         &["0 1 unknown ['increment','x',1],['read','y',7]", "2 3 ok ['read','x',null]"],
-        // Equal times are concurrent.
+        // Two transactions count as concurrent if one starts at the time when the other ends.
         &["0 1 ok ['write','x',1]", "1 2 ok ['read','x',null]"],
         // A failed transaction is retried with the same value.
         &["0 1 failed ['append','x',1]", "2 3 ok ['append','x',1]", "4 5 ok ['read','x',['1']]"],
@@ -116,20 +116,20 @@ fn surprising_but_valid_histories_pass() {
         ],
     ];
     for lines in examples {
-        assert!(is_serializable(&check(&parse(lines))), "{lines:?}");
+        assert!(is_serializable(&check(&parse_history(lines))), "{lines:?}");
     }
 }
 
 #[test]
 fn a_search_at_its_limit_is_undecided() {
-    let history = parse(&["0 9 ok ['increment','x',2]", "0 8 ok ['read','x',1]"]);
+    let history = parse_history(&["0 9 ok ['increment','x',2]", "0 8 ok ['read','x',1]"]);
     let Verdict::Undecided { stuck_at } = check_with_effort(&history, 0) else { panic!("decided") };
     assert_eq!(stuck_at.index, 1);
 }
 
 #[test]
 fn the_replay_refuses_wrong_orders() {
-    let history = parse(&[
+    let history = parse_history(&[
         "0 1 ok ['write','x',1]",
         "0 3 ok ['read','x',1]",
         "4 5 ok ['write','y',1]",

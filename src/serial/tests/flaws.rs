@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{history, is_serializable, kinds};
+use super::{anomaly_kinds, build_history, is_serializable};
 use crate::Workload::{Counters, Lists, Mixed, Registers, Transfers};
 use crate::{Config, Flaw, Kind, Workload, check, generate};
 
@@ -11,13 +11,13 @@ fn a_correct_database_passes() {
     for workload in [Lists, Registers, Counters, Transfers, Mixed] {
         for seed in 0..20 {
             let shape = Config {
-                clients: if workload == Mixed { 4 } else { 8 },
-                keys: 6,
+                client_count: if workload == Mixed { 4 } else { 8 },
+                key_count: 6,
                 unknown_per_mille: if matches!(workload, Lists | Registers) { 200 } else { 10 },
                 failed_per_mille: 50,
                 ..Config::new(workload, 300, seed)
             };
-            let verdict = check(&history(generate(&shape)));
+            let verdict = check(&build_history(generate(&shape)));
             assert!(is_serializable(&verdict), "{shape:?}: {verdict:?}");
         }
     }
@@ -30,7 +30,11 @@ fn each_flaw_is_found_and_named() {
         (Flaw::SplitByKey, Lists, &[PartlyApplied, ReadSkew]),
         (Flaw::SplitByKey, Registers, &[PartlyApplied]),
         (Flaw::SplitByKey, Transfers, &[WrongTotal]),
-        (Flaw::SplitByOperation, Lists, &[WriteCycle, IntermediateRead, CircularFlow, Internal]),
+        (
+            Flaw::SplitByOperation,
+            Lists,
+            &[WriteCycle, IntermediateRead, CircularFlow, Inconsistent],
+        ),
         (Flaw::SplitByOperation, Registers, &[IntermediateRead, CircularFlow]),
         (Flaw::SnapshotIsolation, Lists, &[WriteSkew]),
         (Flaw::SnapshotIsolation, Registers, &[WriteSkew]),
@@ -64,5 +68,7 @@ fn weaker_isolation_yields_only_its_own_anomalies() {
 fn kinds_of(flaw: Flaw, workload: Workload) -> BTreeSet<Kind> {
     let shape =
         |seed| Config { flaw: Some(flaw), failed_per_mille: 50, ..Config::new(workload, 20, seed) };
-    (0..300).flat_map(|seed| kinds(&check(&history(generate(&shape(seed)))))).collect()
+    (0..300)
+        .flat_map(|seed| anomaly_kinds(&check(&build_history(generate(&shape(seed))))))
+        .collect()
 }

@@ -18,7 +18,7 @@ fn the_example_of_the_format_passes() {
     let page = include_str!("../../../schema/transactions.md");
     let mut lines = page.lines().filter(|line| line.starts_with('{'));
     Header::from_json(lines.next().unwrap()).unwrap();
-    let history = super::history(lines.map(|line| Transaction::from_json(line).expect(line)));
+    let history = super::build_history(lines.map(|line| Transaction::from_json(line).expect(line)));
     assert_eq!(history.summary().transactions, 5);
     assert!(super::is_serializable(&crate::check(&history)));
 }

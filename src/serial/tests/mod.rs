@@ -8,7 +8,7 @@ mod scale;
 
 use crate::{History, Kind, Transaction, Verdict};
 
-fn history(transactions: impl IntoIterator<Item = Transaction>) -> History {
+fn build_history(transactions: impl IntoIterator<Item = Transaction>) -> History {
     let mut history = History::default();
     for transaction in transactions {
         history.push(transaction).expect("valid input");
@@ -16,7 +16,7 @@ fn history(transactions: impl IntoIterator<Item = Transaction>) -> History {
     history
 }
 
-fn kinds(verdict: &Verdict) -> Vec<Kind> {
+fn anomaly_kinds(verdict: &Verdict) -> Vec<Kind> {
     match verdict {
         Verdict::Violated { anomalies, .. } => anomalies.iter().map(|it| it.kind).collect(),
         _ => Vec::new(),

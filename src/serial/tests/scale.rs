@@ -1,15 +1,15 @@
-//! Shapes that would overflow the stack, need quadratically many edges, or lead the search astray.
+//! Tests large histories that could overflow the stack, need quadratically many edges, or mislead the search.
 
-use super::{history, is_serializable, kinds};
+use super::{anomaly_kinds, build_history, is_serializable};
 use crate::{Kind, Operation, Outcome, Transaction, Verdict, check};
 
-const COUNT: i64 = 30_000;
+const TXN_COUNT: i64 = 30_000;
 
-fn read(key: i64, value: Option<i64>) -> Operation {
+fn read_op(key: i64, value: Option<i64>) -> Operation {
     Operation::Read { key: key.into(), value: value.map(Into::into) }
 }
 
-fn write(key: i64, value: i64) -> Operation {
+fn write_op(key: i64, value: i64) -> Operation {
     Operation::Write { key: key.into(), value: Some(value.into()) }
 }
 
@@ -19,9 +19,9 @@ fn transaction_at(time: i64, operations: Vec<Operation>) -> Transaction {
 
 #[test]
 fn a_cycle_through_all_transactions_is_found_and_shortened_for_the_reader() {
-    let ring =
-        (0..COUNT).map(|key| transaction_at(0, vec![read(key, None), write((key + 1) % COUNT, 1)]));
-    let Verdict::Violated { anomalies, count: 1 } = check(&history(ring)) else {
+    let ring = (0..TXN_COUNT)
+        .map(|key| transaction_at(0, vec![read_op(key, None), write_op((key + 1) % TXN_COUNT, 1)]));
+    let Verdict::Violated { anomalies, count: 1 } = check(&build_history(ring)) else {
         panic!("one cycle")
     };
     assert_eq!(anomalies[0].kind, Kind::WriteSkew);
@@ -30,26 +30,27 @@ fn a_cycle_through_all_transactions_is_found_and_shortened_for_the_reader() {
 
 #[test]
 fn a_stale_read_after_a_long_time_has_a_cycle_of_two() {
-    let writes = (0..COUNT).map(|time| transaction_at(time, vec![write(0, time)]));
-    let verdict = check(&history(writes.chain([transaction_at(COUNT, vec![read(0, Some(0))])])));
-    assert_eq!(kinds(&verdict), [Kind::StaleRead]);
+    let writes = (0..TXN_COUNT).map(|time| transaction_at(time, vec![write_op(0, time)]));
+    let verdict =
+        check(&build_history(writes.chain([transaction_at(TXN_COUNT, vec![read_op(0, Some(0))])])));
+    assert_eq!(anomaly_kinds(&verdict), [Kind::StaleRead]);
     let Verdict::Violated { anomalies, .. } = verdict else { unreachable!() };
     assert_eq!(anomalies[0].text.matches("precedes").count(), 2, "{}", anomalies[0]);
 }
 
 #[test]
 fn many_readers_before_many_writers_pass() {
-    let readers = (0..COUNT).map(|_| transaction_at(0, vec![read(0, None)]));
+    let readers = (0..TXN_COUNT).map(|_| transaction_at(0, vec![read_op(0, None)]));
     let append = |value: i64| Operation::Append { key: 0.into(), value: value.into() };
-    let writers = (0..COUNT).map(|value| transaction_at(1, vec![append(value)]));
-    assert!(is_serializable(&check(&history(readers.chain(writers)))));
+    let writers = (0..TXN_COUNT).map(|value| transaction_at(1, vec![append(value)]));
+    assert!(is_serializable(&check(&build_history(readers.chain(writers)))));
 }
 
 #[test]
 fn one_transaction_over_many_keys_passes() {
-    let writer = transaction_at(0, (0..COUNT).map(|key| write(key, 1)).collect());
-    let readers = (0..COUNT).map(|key| transaction_at(1, vec![read(key, Some(1))]));
-    assert!(is_serializable(&check(&history(readers.chain([writer])))));
+    let writer = transaction_at(0, (0..TXN_COUNT).map(|key| write_op(key, 1)).collect());
+    let readers = (0..TXN_COUNT).map(|key| transaction_at(1, vec![read_op(key, Some(1))]));
+    assert!(is_serializable(&check(&build_history(readers.chain([writer])))));
 }
 
 /// The first increment ends first, but must be ordered last. Forty unrelated choices lie between it and the read.
@@ -57,7 +58,7 @@ fn one_transaction_over_many_keys_passes() {
 fn a_wrong_choice_is_found_behind_unrelated_ones() {
     let until = |end, operation| Transaction::new(0, 0..=end, Outcome::Ok, vec![operation]);
     let add = |by| Operation::Increment { key: 0.into(), by, result: None };
-    let counter = [until(1, add(1)), until(3, read(0, Some(2))), until(4, add(2))];
-    let unrelated = (2..82).map(|value| until(2, write(value / 2, value)));
-    assert!(is_serializable(&check(&history(unrelated.chain(counter)))));
+    let counter = [until(1, add(1)), until(3, read_op(0, Some(2))), until(4, add(2))];
+    let unrelated = (2..82).map(|value| until(2, write_op(value / 2, value)));
+    assert!(is_serializable(&check(&build_history(unrelated.chain(counter)))));
 }

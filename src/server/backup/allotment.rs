@@ -15,7 +15,6 @@ pub(super) const FULL_UTILIZATION: u64 = 1_000_000;
 /// The bytes that each node can hold.
 pub(super) type Capacities = BTreeMap<NodeId, u64>;
 
-/// A group, its member nodes, and the slots assigned to it.
 #[derive(Clone)]
 pub(super) struct Owner {
     pub(super) group: GroupId,
@@ -50,8 +49,8 @@ pub(super) fn peak_usage(owners: &[Owner], slot_bytes: &[u64], rooms: &Capacitie
 }
 
 /// Reassigns the non-empty slots, largest range first, each to the group whose nodes end up least full. Skips groups
-/// that lack replicas or have a node of unknown capacity. Returns `None` if no group remains.
-pub(super) fn balance(
+/// that lack replicas or have a node of unknown capacity. Returns `Deleted` if no group remains.
+pub(super) fn balance_slots(
     owners: &[Owner],
     slot_bytes: &[u64],
     rooms: &Capacities,
@@ -129,7 +128,8 @@ mod tests {
             let unit = 3 * 500_000 * 10 / 9 / (0..nodes).map(weight).sum::<u64>();
             let rooms = (0..nodes).map(|at| (node(at), unit * weight(at))).collect();
             let owners =
-                balance(&(0..nodes).map(owner).collect::<Vec<_>>(), &slot_bytes, &rooms).unwrap();
+                balance_slots(&(0..nodes).map(owner).collect::<Vec<_>>(), &slot_bytes, &rooms)
+                    .unwrap();
             assert!(peak_usage(&owners, &slot_bytes, &rooms) <= FULL_UTILIZATION, "seed {seed}");
             let mut slots: Vec<_> =
                 owners.iter().flat_map(|it| &it.slots).flat_map(|it| it.0..=it.1).collect();

@@ -66,7 +66,7 @@ fn timeout_argument() -> Arg {
 pub fn restore_arguments(command: Command) -> Command {
     command
         .arg(location_argument())
-        .args(choice_arguments())
+        .args(restore_point_args())
         .arg(bool_flag(
             "replace",
             "Delete all keys that the cluster holds; without it, it must be empty",
@@ -88,7 +88,7 @@ pub fn inspect_command() -> Command {
     Command::new("backup")
         .about("Verify a backup by rebuilding its slots in TMPDIR, and show what it holds")
         .arg(location_argument())
-        .args(choice_arguments())
+        .args(restore_point_args())
         .arg(bool_flag("list", "List every cut"))
         .args([scratch_argument(), timeout_argument()])
 }
@@ -101,7 +101,7 @@ pub fn list_command() -> Command {
         .arg(timeout_argument())
 }
 
-pub(super) fn location(matches: &ArgMatches) -> &str {
+pub(super) fn backup_location(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("location").expect("required")
 }
 
@@ -113,18 +113,19 @@ pub(super) fn scratch_max(matches: &ArgMatches) -> Option<u64> {
     matches.get_one("max-scratch").copied()
 }
 
-pub(super) fn timeout(matches: &ArgMatches) -> Duration {
+pub(super) fn timeout_from_args(matches: &ArgMatches) -> Duration {
     Duration::from_secs(*matches.get_one("timeout").expect("it has a default"))
 }
 
 /// Opens a store for reading, with the command's timeout.
 pub(super) fn open_store(matches: &ArgMatches, location: &str) -> Result<Store, Failure> {
-    Store::open(location, &RetryPolicy::with_timeout(timeout(matches)))
+    Store::open(location, &RetryPolicy::with_timeout(timeout_from_args(matches)))
 }
 
 /// Returns the size in bytes of the backup at `location`. Tolerates a backup that a schedule has just deleted.
 pub(super) fn backup_size(matches: &ArgMatches, location: &str) -> Result<u64, Failure> {
-    Ok(Store::list_location(location, &RetryPolicy::with_timeout(timeout(matches)))?.bytes)
+    Ok(Store::list_location(location, &RetryPolicy::with_timeout(timeout_from_args(matches)))?
+        .bytes)
 }
 
 pub(super) fn restore_point_choice(matches: &ArgMatches) -> Selector {
@@ -142,7 +143,7 @@ fn location_argument() -> Arg {
     )
 }
 
-pub(super) fn choice_arguments() -> [Arg; 3] {
+pub(super) fn restore_point_args() -> [Arg; 3] {
     [
         Arg::new("at")
             .long("at")

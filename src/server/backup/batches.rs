@@ -8,9 +8,9 @@ use std::ops::Range;
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{SLOT_COUNT, Slot};
 
-use super::spool::{BUCKET_SLOTS, scattered_buckets};
+use super::spool::{BUCKET_SLOTS, interleaved_buckets};
 
-/// The limit on a slot's ranges of backup file numbers. With `--follow`, it may appear in every second file.
+/// The most ranges of backup file numbers kept per slot. With `--follow`, a slot may be in every second file.
 const PART_RANGES_MAX: usize = 8;
 
 /// Maps each slot to the backup parts that hold its data.
@@ -40,7 +40,7 @@ impl SlotIndex {
     pub(super) fn add(&mut self, slot: Slot, part: u64, piece_bytes: u64) {
         let SlotParts { bytes, part_ranges: runs } = &mut self.0[slot.position()];
         *bytes += piece_bytes;
-        append_range(runs, part..part + 1);
+        push_merged_range(runs, part..part + 1);
         if runs.len() > PART_RANGES_MAX {
             let nearest = (1..runs.len()).min_by_key(|&at| runs[at].start - runs[at - 1].end);
             let nearest = nearest.expect("there are several");
@@ -48,7 +48,6 @@ impl SlotIndex {
         }
     }
 
-    /// Returns the size in bytes of the largest slot.
     pub(super) fn slot_bytes_max(&self) -> u64 {
         self.0.iter().map(|it| it.bytes).max().unwrap_or(0)
     }
@@ -59,8 +58,9 @@ impl SlotIndex {
             Slot::all().map(|it| (self.0[it.position()].first_part(), it)).collect();
         copied.cold_sort();
         let plain = self.split_into_batches(copied.iter().map(|it| it.1), bytes_max);
-        // Also try interleaving the slots: a single-group backup's order would fill the target's groups one by one.
-        let order = scattered_buckets().flat_map(|at| &copied[at * BUCKET_SLOTS..][..BUCKET_SLOTS]);
+        // Also try interleaved slots: in a single-group backup's order, the target's groups would fill one by one.
+        let order =
+            interleaved_buckets().flat_map(|at| &copied[at * BUCKET_SLOTS..][..BUCKET_SLOTS]);
         let striped = self.split_into_batches(order.map(|it| it.1), bytes_max);
         if total_part_reads(&striped) <= total_part_reads(&plain) * 5 / 4 { striped } else { plain }
     }
@@ -86,7 +86,7 @@ impl SlotIndex {
             (all.map(|it| (it.start, it.end)).collect(), Vec::new());
         all.cold_sort();
         for (start, end) in all {
-            append_range(&mut part_ranges, start..end);
+            push_merged_range(&mut part_ranges, start..end);
         }
         Batch { slots, part_ranges }
     }
@@ -106,13 +106,12 @@ impl Batch {
     }
 }
 
-/// Returns the total number of backup file reads that `batches` need.
 pub(super) fn total_part_reads(batches: &[Batch]) -> u64 {
     batches.iter().flat_map(|it| &it.part_ranges).map(|run| run.end - run.start).sum()
 }
 
 /// Appends a range, merging it with the last one if they touch. It must not start before the last one.
-fn append_range(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
+fn push_merged_range(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
     match runs.last_mut() {
         Some(last) if run.start <= last.end => last.end = last.end.max(run.end),
         _ => runs.push(run),

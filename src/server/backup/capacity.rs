@@ -82,7 +82,7 @@ impl MemorySettings {
             format!("the backup needs {needed} on {node}, {limit} {room}")
         };
         let refuse = |excess: String, remedy: &str| {
-            Err(Failure::failed(format!("{excess}, so the cluster's data is unchanged; {remedy}")))
+            Err(Failure::general(format!("{excess}, so the cluster's data is unchanged; {remedy}")))
         };
         let is_large = |room: u64| needed > room + room / CACHE_OVERSHOOT_DIVISOR;
         if let Some(memory) = memory.filter(|&it| it < needed) {
@@ -139,7 +139,7 @@ fn effective_limit(settings: &ClusterSettings, memory: Option<u64>) -> Option<u6
 pub(super) struct Capacity<'a> {
     /// The memory that each of the 16,384 slots will use.
     pub(super) slot_bytes: &'a [u64],
-    /// Per slot, the bytes that the cluster's policy cannot evict. May be empty.
+    /// For each slot, the bytes that the eviction policy cannot evict. The slice may be empty.
     unevictable_bytes: &'a [u64],
     limits: &'a MemorySettings,
     /// Each node with its `--memory`, if that is known.

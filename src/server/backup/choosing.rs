@@ -12,8 +12,7 @@ use super::reading::{self, Selector, Validity, VerifiedBackup};
 use super::store::Store;
 use super::summary::Summary;
 
-/// Describes which backup was selected.
-pub(super) struct Selection {
+pub(super) struct SelectedBackup {
     location: String,
     /// The newer backups that were skipped, each with the reason. `None` unless a schedule's location was given.
     skipped_backups: Option<Vec<(String, String)>>,
@@ -27,7 +26,7 @@ pub(super) fn select(
     store: &Store,
     query: Criteria,
     scratch_max: Option<u64>,
-) -> Result<(VerifiedBackup, Selection), Failure> {
+) -> Result<(VerifiedBackup, SelectedBackup), Failure> {
     let (choice, listing) = (arguments::restore_point_choice(matches), store.list()?);
     let runs = BackupName::newest_first(&listing.backups);
     let (root, source) = (store.root(), arguments::source_cluster(matches));
@@ -39,7 +38,7 @@ pub(super) fn select(
             ));
         }
         let origin =
-            Selection { location: store.to_string(), skipped_backups: None, warning: None };
+            SelectedBackup { location: store.to_string(), skipped_backups: None, warning: None };
         return origin
             .verify(VerifiedBackup::read(store, choice, scratch_max)?, source.unwrap_or_default());
     }
@@ -55,10 +54,10 @@ pub(super) fn select(
     let has_begun = |name: &&BackupName| {
         latest.is_none_or(|it| name.time <= BackupName::format_time(&format_time(it)))
     };
-    let runs = reading::identify(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
+    let runs = reading::read_ids(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
     let query = Criteria { source, resumed: query.resumed.filter(|_| latest.is_none()), ..query };
     let BackupCandidates { backups: runs, cluster, warning } =
-        query.candidates(&runs).map_err(Failure::failed)?;
+        query.candidates(&runs).map_err(Failure::general)?;
     if let Some(warning) = &warning {
         log(&format!("warning: {warning}"));
     }
@@ -67,7 +66,7 @@ pub(super) fn select(
         let run = arguments::open_store(matches, &location)?;
         let failure = match VerifiedBackup::read(&run, choice, scratch_max) {
             Ok(backup) => {
-                return Selection { location, skipped_backups: Some(passed_over), warning }
+                return SelectedBackup { location, skipped_backups: Some(passed_over), warning }
                     .verify(backup, cluster);
             }
             Err(failure) => failure,
@@ -84,12 +83,12 @@ pub(super) fn select(
     }
     let whose = source.map_or(String::new(), |it| format!(" of cluster {:016x}", it.0));
     let when = latest.map_or(String::new(), |it| format!(" of {} or before", format_time(it)));
-    Err(Failure::failed(format!(
+    Err(Failure::general(format!(
         "the schedule in {store} has no sound backup{whose}{when}; use another location"
     )))
 }
 
-impl Selection {
+impl SelectedBackup {
     /// Returns whether the backup was selected from a schedule's backups.
     pub(super) const fn is_scheduled(&self) -> bool {
         self.skipped_backups.is_some()
@@ -99,7 +98,7 @@ impl Selection {
     /// backup before the old cluster's data has been restored.
     pub(super) fn check_not_empty_if_ambiguous(&self, keys: usize) -> Result<(), Failure> {
         match &self.warning {
-            Some(warning) if keys == 0 => Err(Failure::failed(format!(
+            Some(warning) if keys == 0 => Err(Failure::general(format!(
                 "{warning}. That backup has no keys: name a backup, or a cluster with --from-cluster"
             ))),
             _ => Ok(()),
@@ -115,7 +114,7 @@ impl Selection {
         if meant.accepts(found) {
             return Ok((backup, self));
         }
-        Err(Failure::failed(format!(
+        Err(Failure::general(format!(
             "{} is a backup of cluster {:016x}, not {:016x}; check the location and --from-cluster",
             self.location, found.0, meant.0
         )))

@@ -33,7 +33,7 @@ fn create_file_with(
         // overwrite each other, which the checksum chain detects when the backup is read.
         Err(failed) => failed.path.persist(&path)?,
     }
-    sync(directory)
+    sync_directory(directory)
 }
 
 /// Returns the sorted names of a directory's entries.
@@ -76,8 +76,8 @@ pub(super) fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-/// Makes the names in a directory durable, unless its file system has no such operation.
-pub(super) fn sync(directory: &Path) -> io::Result<()> {
+/// Fsyncs a directory so that its entries are durable. Succeeds if the file system does not support that.
+pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all().or_else(|error| match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
         _ => Err(error),

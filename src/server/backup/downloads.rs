@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::thread;
 
-use sunstar_backup::{Damage, unpack};
+use sunstar_backup::{Damage, decompress_file};
 
 use super::outage::StoreError;
 use super::store::Store;
 
 /// The number of backup parts that are read concurrently.
-pub(super) const READ_AHEAD: usize = 8;
+pub(super) const READ_AHEAD_PARTS: usize = 8;
 
 /// A downloaded backup file: its stored size and its decompressed content.
 pub(super) struct Download {
@@ -27,13 +27,13 @@ pub(super) fn download_parts(
         let read = move || {
             store
                 .read(number)
-                .map(|file| Download { file_bytes: file.len() as u64, part: unpack(file) })
+                .map(|file| Download { file_bytes: file.len() as u64, part: decompress_file(file) })
         };
         (thread::Builder::new().name("backup-download".to_owned()).spawn(read), number)
     });
     let mut in_flight = VecDeque::new();
     std::iter::from_fn(move || {
-        let room = READ_AHEAD - in_flight.len();
+        let room = READ_AHEAD_PARTS - in_flight.len();
         in_flight.extend(reads.by_ref().take(room));
         let (read, number) = in_flight.pop_front()?;
         let read =

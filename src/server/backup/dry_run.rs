@@ -11,7 +11,7 @@ const LOAD_CHUNK_BYTES: usize = 512 << 10;
 
 pub(super) struct DryRun {
     /// The state machine, which is emptied after each slot.
-    machine: Machine,
+    state_machine: Machine,
     now: WallTime,
 }
 
@@ -19,13 +19,13 @@ pub(super) struct DryRun {
 #[derive(Default)]
 pub(super) struct SlotUsage {
     pub(super) bytes: u64,
-    pub(super) keys: u64,
+    pub(super) key_count: u64,
 }
 
 impl DryRun {
     /// Creates a dry run in which keys expire as of `now`.
     pub(super) fn new(version: ClusterVersion, now: WallTime) -> Self {
-        Self { machine: Machine::with_version(version, GroupId(1), &SlotSet::full()), now }
+        Self { state_machine: Machine::with_version(version, GroupId(1), &SlotSet::full()), now }
     }
 
     /// Loads one slot and returns its size and key count. `export` must have been built from `content`.
@@ -40,7 +40,7 @@ impl DryRun {
         }
         let slot = content.slot();
         // At this cluster version an empty key would load, but no client could access it.
-        if !self.machine.rules().has_long_values() && has_empty_key(content) {
+        if !self.state_machine.rules().has_long_values() && has_empty_key(content) {
             return Err(self.rejection_error(slot, "a key is empty"));
         }
         for (call, _) in load_commands(export, date_ahead) {
@@ -48,23 +48,24 @@ impl DryRun {
         }
         // Each log entry removes only some expired keys, so repeat until memory stops shrinking.
         let mut bytes = u64::MAX;
-        while self.machine.bytes() < bytes {
-            bytes = self.machine.bytes();
+        while self.state_machine.bytes() < bytes {
+            bytes = self.state_machine.bytes();
             self.begin_entry();
         }
-        let keys = self.machine.keys();
-        self.machine.discard_slot(slot);
-        self.machine.reclaim(usize::MAX);
-        Ok(SlotUsage { bytes: bytes - self.machine.bytes(), keys })
+        let key_count = self.state_machine.key_count();
+        self.state_machine.discard_slot(slot);
+        self.state_machine.free_dropped_keys(usize::MAX);
+        Ok(SlotUsage { bytes: bytes - self.state_machine.bytes(), key_count })
     }
 
     fn execute(&mut self, slot: Slot, call: &[u8]) -> Result<(), String> {
         let (index, sequence) = (self.begin_entry(), Sequence(1));
-        let session = self.machine.open_session(0).expect("it is the only one");
+        let session = self.state_machine.open_session(0).expect("it is the only one");
         let command = Command { sequence, operation: Operation::Call { slot, call } };
-        let mut batch = self.machine.begin_batch(session, sequence).expect("it was just opened");
+        let mut batch =
+            self.state_machine.begin_batch(session, sequence).expect("it was just opened");
         let answer = batch.apply(Position { index, position: 0 }, Some(command));
-        self.machine.close_session(session);
+        self.state_machine.close_session(session);
         match answer.reply.as_deref() {
             Some([b'*', ..]) => Ok(()),
             Some([b'-', error @ ..]) => Err(error.trim_ascii().escape_ascii().to_string()),
@@ -73,22 +74,22 @@ impl DryRun {
     }
 
     fn begin_entry(&mut self) -> Index {
-        let index = self.machine.applied().0.next();
-        self.machine.begin_entry(index, Term(1), self.now);
+        let index = self.state_machine.applied().0.next();
+        self.state_machine.begin_entry(index, Term(1), self.now);
         index
     }
 
     fn rejection_error(&self, slot: Slot, cause: &str) -> Failure {
-        let remedy = if self.machine.rules().loads_piece_format_6() {
+        let remedy = if self.state_machine.rules().loads_piece_format_6() {
             "try an earlier cut"
-        } else if self.machine.rules().loads_piece_format_5() {
+        } else if self.state_machine.rules().loads_piece_format_5() {
             "format 6 needs cluster version 6: upgrade all nodes, and raise --cluster-version-max; otherwise try an earlier cut"
-        } else if self.machine.rules().loads_piece_format_4() {
+        } else if self.state_machine.rules().loads_piece_format_4() {
             "format 5 needs cluster version 5, and format 6 version 6: upgrade all nodes, and raise --cluster-version-max"
         } else {
             "long values, and long or empty keys, need cluster version 4: upgrade all nodes, and raise --cluster-version-max"
         };
-        Failure::failed(format!(
+        Failure::general(format!(
             "the cluster cannot take slot {slot} of the backup ({cause}), and is unchanged; {remedy}"
         ))
     }
@@ -99,7 +100,7 @@ pub(super) fn load_commands(
     export: &SlotExport,
     date_ahead: i64,
 ) -> impl Iterator<Item = (Vec<u8>, bool)> {
-    let (mut pieces, date_ahead) = (export.contents(Index::ZERO), date_ahead.to_string());
+    let (mut pieces, date_ahead) = (export.all_chunks(Index::ZERO), date_ahead.to_string());
     std::iter::from_fn(move || {
         let piece = pieces.next_piece(LOAD_CHUNK_BYTES)?;
         Some((call_of([b"LOADSLOT", date_ahead.as_bytes(), &piece]), pieces.is_finished()))

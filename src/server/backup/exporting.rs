@@ -20,14 +20,14 @@ use sunstar_remote::master::{MasterClient, admin_command};
 use tempfile::{Builder, NamedTempFile};
 
 use super::arguments;
-use super::choosing::{self, Selection};
+use super::choosing::{self, SelectedBackup};
 use super::links::LinkPool;
-use super::progress::{Ticker, format_time, log};
+use super::progress::{Printer, format_time, log};
 use super::rate::Rate;
 use super::reading::KeyTotals;
 use super::spool::Spool;
 use super::spooling::spool_from_cluster;
-use super::summary::{Summary, report};
+use super::summary::{Summary, print_result};
 
 /// How long an export for `SYNC` may go without progress before it fails.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
@@ -70,7 +70,7 @@ pub fn export_command() -> Command {
         .help("Encode hash fields that expire as Valkey 9 does, and not as Redis 7.4");
     admin_command("export", "Write one moment of the cluster to an RDB file that Redis loads")
         .args([file, force, backup, without_functions, for_redis_8_8, for_valkey])
-        .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
+        .args(arguments::restore_point_args().map(|choice| choice.requires("backup")))
         .args(arguments::copy_arguments())
         .after_help("The cluster keeps serving. TMPDIR needs room for all of its data.")
 }
@@ -80,7 +80,7 @@ pub fn export_command() -> Command {
 /// # Errors
 /// If the command fails. The error includes the exit code.
 pub fn export(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, export_to_file(matches))
+    print_result(matches, export_to_file(matches))
 }
 
 fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
@@ -91,9 +91,9 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
         return Err(Failure::usage(format!("{name} is not a regular file; name one")));
     }
     if path.exists() && !matches.get_flag("force") {
-        return Err(Failure::failed(format!("{name} exists; add --force to replace it")));
+        return Err(Failure::general(format!("{name} exists; add --force to replace it")));
     }
-    let unwritable = |error: io::Error| Failure::failed(format!("cannot write {name}: {error}"));
+    let unwritable = |error: io::Error| Failure::general(format!("cannot write {name}: {error}"));
     let directory = path.with_file_name(".");
     let file = tempfile::tempfile_in(&directory).map_err(unwritable)?;
     let dialect = RdbDialect {
@@ -133,7 +133,7 @@ fn write_rdb(
     unwritable: impl Fn(io::Error) -> Failure,
 ) -> Result<KeyTotals, Failure> {
     let (mut writer, mut needs_warning) = (None, !is_for_redis_8_8);
-    let (mut totals, mut ticker) = (KeyTotals { keys: 0, digest: 0 }, Ticker::new());
+    let (mut totals, mut ticker) = (KeyTotals { key_count: 0, digest: 0 }, Printer::new());
     let mut warn = |key: &[u8]| {
         if std::mem::take(&mut needs_warning) {
             log(&format!(
@@ -150,11 +150,11 @@ fn write_rdb(
                 .for_redis_8_8(is_for_redis_8_8)
                 .for_valkey(is_for_valkey)
         });
-        round.write(writer, cut.time_offsets.get(slot), &mut warn).map_err(&unwritable)?;
-        totals.keys += round.key_count();
+        round.write(writer, cut.expiry_offsets.get(slot), &mut warn).map_err(&unwritable)?;
+        totals.key_count += round.key_count();
         totals.digest = totals.digest.wrapping_add(round.digest());
-        let (slots, keys) = (slot.number(), totals.keys);
-        ticker.tick(|| format!("exporting: {slots} of {SLOT_COUNT} slots, {keys} keys"));
+        let (slots, keys) = (slot.number(), totals.key_count);
+        ticker.print_if_due(|| format!("exporting: {slots} of {SLOT_COUNT} slots, {keys} keys"));
         Ok(())
     })?;
     writer.unwrap_or_else(|| Writer::new(file)).finish_file().map_err(&unwritable)?;
@@ -164,9 +164,10 @@ fn write_rdb(
 /// Spools a consistent snapshot from the `--backup` location, or else from the running cluster.
 fn spool_snapshot(
     matches: &ArgMatches,
-) -> Result<(Spool, RestorePoint, Option<Selection>), Failure> {
+) -> Result<(Spool, RestorePoint, Option<SelectedBackup>), Failure> {
     let Some(location) = matches.get_one::<String>("backup") else {
-        let (rate, timeout) = (arguments::rate_limit(matches), arguments::timeout(matches));
+        let (rate, timeout) =
+            (arguments::rate_limit(matches), arguments::timeout_from_args(matches));
         let (spool, cut) =
             spool_from_cluster(LinkPool::new(&MasterClient::from_args(matches))?, rate, timeout)?;
         return Ok((spool, cut, None));
@@ -174,12 +175,12 @@ fn spool_snapshot(
     let store = arguments::open_store(matches, location)?;
     // The RDB file is written in slot order, so all slots must be unpacked at once.
     let (backup, origin) = choosing::select(matches, &store, Criteria::default(), Some(u64::MAX))?;
-    Ok((backup.scratch.into_spool(), backup.cut, Some(origin)))
+    Ok((backup.scratch.into_spool(), backup.point, Some(origin)))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
 fn tmpdir_error(error: io::Error) -> Failure {
-    Failure::failed(format!("{error}; set TMPDIR to a writable directory with room"))
+    Failure::general(format!("{error}; set TMPDIR to a writable directory with room"))
 }
 
 /// Links an anonymous file at `path`. Until now it has no name, so that a killed export leaves nothing behind.

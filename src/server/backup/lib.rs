@@ -49,14 +49,14 @@ pub use self::progress::wall_time;
 use self::progress::{format_size, format_time};
 use self::reading::VerifiedBackup;
 pub use self::scheduled::{BACKEND_FACTORY, maybe_run_worker};
-use self::summary::{Summary, describe, report};
+use self::summary::{Summary, describe, print_result};
 
 /// Runs `sunstar ctl backup`.
 ///
 /// # Errors
 /// If the command fails. The error includes the exit code.
 pub fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, taking::take_backup(matches))
+    print_result(matches, taking::take_backup(matches))
 }
 
 /// Runs `sunstar ctl restore`.
@@ -64,7 +64,7 @@ pub fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 /// # Errors
 /// If the command fails. The error includes the exit code.
 pub fn restore(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, restoring::restore(matches))
+    print_result(matches, restoring::restore(matches))
 }
 
 /// Runs `sunstar inspect backup`.
@@ -72,7 +72,7 @@ pub fn restore(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 /// # Errors
 /// If the command fails. The error includes the exit code.
 pub fn inspect(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, verify(matches))
+    print_result(matches, verify(matches))
 }
 
 /// Runs `sunstar inspect backups`.
@@ -80,35 +80,35 @@ pub fn inspect(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 /// # Errors
 /// If the command fails. The error includes the exit code.
 pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, listing::list(matches))
+    print_result(matches, listing::list(matches))
 }
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::open_store(matches, arguments::location(matches))?;
+    let store = arguments::open_store(matches, arguments::backup_location(matches))?;
     let (mut backup, origin) =
         choosing::select(matches, &store, Criteria::default(), arguments::scratch_max(matches))?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
-    let VerifiedBackup { identity, cut, restore_times, bytes, roster, .. } = backup;
+    let VerifiedBackup { identity, point, restore_times, bytes_read, metadata, .. } = backup;
     let gap = restore_times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
     let mut lines = vec![
         format!(
             "backup  {:016x} of cluster {:016x}, {}",
-            identity.backup,
+            identity.backup_id,
             identity.cluster.0,
-            format_size(bytes)
+            format_size(bytes_read)
         ),
         format!(
             "cuts    {} since {}, at most {gap} ms apart",
             restore_times.len(),
             format_time(restore_times[0])
         ),
-        format!("sound   {}: {totals}", describe(&cut)),
+        format!("sound   {}: {totals}", describe(&point)),
     ];
-    let mut json = totals.to_json(&cut);
+    let mut json = totals.to_json(&point);
     json["sound"] = true.into();
-    json["bytes"] = bytes.into();
-    if let Some(roster) = roster {
-        let (users, settings) = (roster.users.len(), roster.settings.map_or(0, |it| it.len()));
+    json["bytes"] = bytes_read.into();
+    if let Some(metadata) = metadata {
+        let (users, settings) = (metadata.users.len(), metadata.settings.map_or(0, |it| it.len()));
         lines.push(format!("besides users: {users}, settings: {settings}"));
         (json["users"], json["settings"]) = (users.into(), settings.into());
     }

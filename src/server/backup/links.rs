@@ -24,14 +24,14 @@ use sunstar_remote::master::MasterClient;
 use sunstar_tls::Stream;
 use sunstar_wire::WireError;
 use sunstar_wire::client::{Outcome, encode_map_request, parse_reply};
-use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan};
 use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar_wire::map::{ClusterView, parse_map_reply};
 
 use super::progress::now;
 
 /// The timeout for connecting, and for each read and write.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const IO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait for one reply while a group reports being busy. After that, the caller's timeout applies.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ pub(super) struct LinkPool {
     /// The ID of the last request. IDs are never reused, and 0 is reserved for busy notices.
     last_request_id: u64,
     /// The credentials, the TLS settings, and the ID of the cluster that every connection must reach.
-    access: Access,
+    auth_and_tls: Access,
     /// The thread that periodically resends requests. It exits when the sender is dropped.
     resend_thread: Option<(Sender<()>, JoinHandle<()>)>,
 }
@@ -64,26 +64,26 @@ pub(super) struct LinkPool {
 impl LinkPool {
     /// Creates a connection pool for the cluster named on the command line.
     pub(super) fn new(master: &MasterClient) -> Result<Self, Failure> {
-        // A large cluster has more cores than the 1,024 descriptors that a shell usually allows.
+        // Raise the open-file limit: with one connection per core, a large cluster exceeds the usual 1,024.
         let maximum = getrlimit(Resource::Nofile).maximum;
         _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
         let addresses =
             master.placement()?.nodes.into_iter().map(|it| (it.node, it.client_address)).collect();
-        let access = connection::access().clone().with_cluster(master.cluster()?);
-        Ok(Self { addresses, access, ..Self::default() })
+        let auth_and_tls = connection::security().clone().with_cluster(master.cluster_id()?);
+        Ok(Self { addresses, auth_and_tls, ..Self::default() })
     }
 
     /// Creates a node's pool for its own cluster. Takes credentials and TLS from `source`, as they can be reloaded.
     pub(super) fn from_source(source: &BackupSource) -> Self {
-        let mut access = Access::default().with_cluster(source.cluster);
-        (access.credentials, access.tls) = (Some(source.credentials.clone()), source.tls.clone());
-        Self { addresses: source.nodes.iter().cloned().collect(), access, ..Self::default() }
+        let mut auth_and_tls = Access::default().with_cluster(source.cluster);
+        (auth_and_tls.credentials, auth_and_tls.tls) =
+            (Some(source.credentials.clone()), source.tls.clone());
+        Self { addresses: source.nodes.iter().cloned().collect(), auth_and_tls, ..Self::default() }
     }
 
-    /// Connects a native client to the cluster.
-    pub(super) fn client(&self) -> Result<Client, Failure> {
+    pub(super) fn connect_client(&self) -> Result<Client, Failure> {
         let addresses: Vec<_> = self.addresses.values().collect();
-        Client::connect_with(&addresses, Options::default(), &self.access).map_err(|error| {
+        Client::connect_with(&addresses, Options::default(), &self.auth_and_tls).map_err(|error| {
             match error {
                 ConnectError::Refused(_) => {
                     Failure::unreachable(format!("{error}; {ADDRESS_HINT}"))
@@ -123,7 +123,7 @@ impl LinkPool {
     }
 
     /// Sends each request to its replica, then waits for all responses or errors.
-    pub(super) fn exchange(
+    pub(super) fn request_all(
         &mut self,
         questions: &[(Replica, Request)],
     ) -> Vec<Result<Response, String>> {
@@ -134,7 +134,7 @@ impl LinkPool {
             match self.get_or_connect(*replica) {
                 Ok(link) => {
                     question.encode(request, replica.group, &mut link.send_buffer);
-                    link.pending.insert(request);
+                    link.in_flight.insert(request);
                 }
                 Err(error) => drop(failure.insert(error)),
             }
@@ -151,7 +151,8 @@ impl LinkPool {
             .collect()
     }
 
-    /// Implements [`Host::apply_with_sequence`](sunstar_backup::Host::apply_with_sequence) on a thread with its own connections, as I/O blocks.
+    /// Implements [`Host::repeat`](sunstar_backup::Host::repeat): resends requests on a thread with its own
+    /// connections, as I/O blocks.
     pub(super) fn keep_resending(&mut self, questions: &[(Replica, Request)], limit: Micros) {
         if let Some((stop, repeater)) = self.resend_thread.take() {
             drop(stop);
@@ -160,10 +161,10 @@ impl LinkPool {
         if questions.is_empty() {
             return;
         }
-        let (addresses, access) = (self.addresses.clone(), self.access.clone());
+        let (addresses, auth_and_tls) = (self.addresses.clone(), self.auth_and_tls.clone());
         let (questions, (stop, stopped)) = (questions.to_vec(), mpsc::channel());
         let work = move || {
-            let mut links = Self { addresses, access, ..Self::default() };
+            let mut links = Self { addresses, auth_and_tls, ..Self::default() };
             links.resend_until_stopped(&questions, Duration::from_micros(limit.0), &stopped);
         };
         // A spawn failure is ignored: at worst, this attempt at a consistent snapshot fails.
@@ -219,11 +220,11 @@ impl LinkPool {
         }
         let address = self.addresses.get(&node).ok_or(ErrorKind::AddrNotAvailable)?;
         self.wrong_cluster_nodes.remove(&node);
-        let (link, hello) = Link::open(address, &self.access, group)?;
+        let (link, hello) = Link::open(address, &self.auth_and_tls, group)?;
         // A starting node may not know its cluster ID yet (0), and rejects all clients.
-        if hello.cluster != ClusterId(0) && !self.access.cluster.accepts(hello.cluster) {
+        if hello.cluster != ClusterId(0) && !self.auth_and_tls.cluster.accepts(hello.cluster) {
             self.wrong_cluster_nodes.insert(node);
-            let (found, meant) = (hello.cluster.0, self.access.cluster.0);
+            let (found, meant) = (hello.cluster.0, self.auth_and_tls.cluster.0);
             return Err(io::Error::other(format!(
                 "another cluster answers: {found:016x}, not {meant:016x}; {ADDRESS_HINT}"
             )));
@@ -252,8 +253,7 @@ impl LinkPool {
 struct Link {
     stream: Box<dyn Stream>,
     send_buffer: Vec<u8>,
-    /// The IDs of the requests that await a reply.
-    pending: BTreeSet<u64>,
+    in_flight: BTreeSet<u64>,
 }
 
 impl Link {
@@ -263,9 +263,9 @@ impl Link {
         access: &Access,
         group: GroupId,
     ) -> io::Result<(Self, ClientHelloReply)> {
-        let stream = ports::connect(address, access, TIMEOUT)?;
+        let stream = ports::connect(address, access, IO_TIMEOUT)?;
         let credentials = access.credentials.as_ref().map(Credentials::parts);
-        let mut link = Self { stream, send_buffer: Vec::new(), pending: BTreeSet::new() };
+        let mut link = Self { stream, send_buffer: Vec::new(), in_flight: BTreeSet::new() };
         ClientHello { protocol: PROTOCOL_VERSION, cluster: access.cluster, group }
             .encode_with(credentials, &mut link.send_buffer);
         link.flush()?;
@@ -295,11 +295,11 @@ impl Link {
         &mut self,
         responses: &mut BTreeMap<u64, Result<Response, String>>,
     ) -> io::Result<()> {
-        while !self.pending.is_empty() {
+        while !self.in_flight.is_empty() {
             let (request, response) = self.receive(|frame| {
                 parse_reply(frame).map(|reply| (reply.head.request, Response::from_reply(&reply)))
             })?;
-            if !self.pending.remove(&request) {
+            if !self.in_flight.remove(&request) {
                 return Err(io::Error::other("it sent a reply that was not asked for"));
             }
             responses.insert(request, response);
@@ -315,14 +315,14 @@ impl Link {
         let (mut buffer, begun) = (AlignedBuf::new(), now());
         loop {
             match scan(&buffer, CLIENT_FRAME_BODY_MAX).map_err(io::Error::other)? {
-                Scan::Frame(frame) if is_busy_notice(&frame) => {
+                Scanned::Frame(frame) if is_busy_notice(&frame) => {
                     if begun.elapsed() >= BUSY_WAIT_MAX {
                         return Err(io::Error::other("a group is busy with a long command"));
                     }
                     buffer = AlignedBuf::new();
                 }
-                Scan::Frame(frame) => return parse(&frame).map_err(io::Error::other),
-                Scan::Incomplete { needed } => {
+                Scanned::Frame(frame) => return parse(&frame).map_err(io::Error::other),
+                Scanned::Incomplete { needed } => {
                     let filled = buffer.len();
                     buffer.resize(needed);
                     self.stream.read_exact(&mut buffer.as_mut_slice()[filled..])?;
@@ -353,7 +353,7 @@ mod tests {
     fn connect_to_mock(replies: &[(u64, Outcome)]) -> (LinkPool, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_read_timeout(Some(IO_TIMEOUT)).unwrap();
         let (mut node, mut bytes) = (listener.accept().unwrap().0, Vec::new());
         for &(request, outcome) in replies {
             let (mut builder, index) = (ReplyBuilder::new(), Index(request));
@@ -366,14 +366,14 @@ mod tests {
         }
         node.write_all(&bytes).unwrap();
         let link =
-            Link { stream: Box::new(stream), send_buffer: Vec::new(), pending: BTreeSet::new() };
+            Link { stream: Box::new(stream), send_buffer: Vec::new(), in_flight: BTreeSet::new() };
         let (core_counts, connections) =
             ([(REPLICA.node, 1)].into(), [((REPLICA.node, CoreId(0)), link)].into());
         (LinkPool { core_counts, connections, ..LinkPool::default() }, node)
     }
 
     fn send_reads(links: &mut LinkPool, count: usize) -> Vec<Option<u64>> {
-        let responses = links.exchange(&vec![(REPLICA, Request::Read); count]);
+        let responses = links.request_all(&vec![(REPLICA, Request::Read); count]);
         responses.into_iter().map(|it| Some(it.ok()?.index.0)).collect()
     }
 

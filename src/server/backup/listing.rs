@@ -12,10 +12,10 @@ use super::{arguments, reading};
 
 /// Lists a schedule's backups. Reads only the first part of each, so a listed backup may be unfinished or damaged.
 pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::open_store(matches, arguments::location(matches))?;
+    let store = arguments::open_store(matches, arguments::backup_location(matches))?;
     let listing = store.list()?;
     if listing.backups.is_empty() {
-        return Err(Failure::failed(if listing.expected_parts > 0 {
+        return Err(Failure::general(if listing.expected_parts > 0 {
             format!("{store} is a single backup; `sunstar inspect backup` shows it")
         } else {
             format!("{store} holds no backups of a schedule; check the location")
@@ -24,7 +24,7 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     let mut rows = vec![["BEGUN", "SIZE", "LOCATION"].map(str::to_owned).to_vec()];
     let mut backups = Vec::<Value>::new();
     let runs = BackupName::newest_first(&listing.backups);
-    let clusters: Vec<_> = reading::identify(&store, &runs)?
+    let clusters: Vec<_> = reading::read_ids(&store, &runs)?
         .iter()
         .map(|run| run.cluster().map(|it| format!("{:016x}", it.0)))
         .collect();

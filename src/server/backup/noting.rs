@@ -4,7 +4,7 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use sunstar_admin::{GroupReason, PlacementOperation, UsersAndSettings};
+use sunstar_admin::{GroupError, PlacementOperation, UsersAndSettings};
 use sunstar_backup::RestorePoint;
 use sunstar_placement::{BackupEntry, CatalogueChange};
 use sunstar_remote::master::MasterClient;
@@ -45,7 +45,7 @@ impl BackupReporter {
         match self.master.request(&PlacementOperation::Backups { change }) {
             // Do not warn before cluster version 5, which introduced the backup list.
             Err(why)
-                if !why.has_reason(GroupReason::Refused)
+                if !why.has_reason(GroupError::Refused)
                     && self.master.users_and_settings().is_ok_and(|it| it.settings.is_some()) =>
             {
                 log(&format!("warning: `sunstar ctl backups` lacks this cut: {}", why.text()));

@@ -11,21 +11,18 @@ use super::progress::{backoff, log, now, sleep_until};
 
 /// How often to check for a termination signal while waiting.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The minimum delay between two attempts.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// The interval between log messages about the same outage.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// The minimum time allowed for a request despite a shorter timeout or a signal, as even a healthy store takes time.
-const GRACE_PERIOD: Duration = Duration::from_secs(3);
+/// The time that a request always gets, even after a signal or a shorter timeout: a healthy store needs it too.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
-/// Why a request to a store failed.
 #[derive(Debug)]
 pub(super) struct StoreError {
     pub(super) cause: String,
     pub(super) kind: ErrorKind,
 }
 
-/// The category of a failed store request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ErrorKind {
     /// A temporary store failure. The request should be retried.
@@ -115,7 +112,7 @@ impl RetryPolicy {
             }
             let is_over =
                 begun.elapsed() >= self.timeout || self.is_stopped.load(Ordering::Relaxed);
-            if is_over && begun.elapsed() >= GRACE_PERIOD {
+            if is_over && begun.elapsed() >= REQUEST_TIMEOUT_MIN {
                 return None;
             }
             if noted.elapsed() >= LOG_INTERVAL {

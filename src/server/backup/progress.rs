@@ -12,21 +12,19 @@ use sunstar_base::backoff::Backoff;
 /// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar::server::backup::progress";
 
-/// The interval between progress lines.
 const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The maximum delay between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
 /// Prints progress to standard error, once the work has taken a while.
-pub(super) struct Ticker(Instant);
+pub(super) struct Printer(Instant);
 
-impl Ticker {
+impl Printer {
     pub(super) fn new() -> Self {
         Self(now())
     }
 
-    pub(super) fn tick(&mut self, line: impl FnOnce() -> String) {
+    pub(super) fn print_if_due(&mut self, line: impl FnOnce() -> String) {
         if self.0.elapsed() >= PRINT_INTERVAL {
             self.0 = now();
             log(&line());

@@ -3,10 +3,10 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use sunstar_backup::{NODE_BYTES_MAX, Progress};
+use sunstar_backup::{FETCH_BYTES_MAX, Progress};
 
 /// The default limit, in bytes per second per node. It is per node because clients are affected only by their node.
-const NODE_RATE: u64 = 32 << 20;
+const DEFAULT_NODE_RATE: u64 = 32 << 20;
 
 /// The approximate number of fetch rounds per second under a total rate limit, which keeps each burst short.
 const FETCHES_PER_SECOND: u64 = 16;
@@ -14,7 +14,7 @@ const FETCHES_PER_SECOND: u64 = 16;
 /// The rate limit on copying whole slots.
 #[derive(Clone, Copy)]
 pub(super) enum Rate {
-    /// Limits each node to [`NODE_RATE`] bytes per second.
+    /// Limits each node to [`DEFAULT_NODE_RATE`] bytes per second.
     PerNode,
     /// Bytes per second from all nodes together.
     Total(NonZeroU64),
@@ -30,13 +30,13 @@ impl Rate {
     /// Returns the maximum number of bytes to request from all nodes together in one fetch round.
     pub(super) fn exchange_bytes_max(self) -> usize {
         let Self::Total(rate) = self else { return usize::MAX };
-        usize::try_from(rate.get() / FETCHES_PER_SECOND).unwrap_or(usize::MAX).max(NODE_BYTES_MAX)
+        usize::try_from(rate.get() / FETCHES_PER_SECOND).unwrap_or(usize::MAX).max(FETCH_BYTES_MAX)
     }
 
     /// Returns how long the transfer in `progress` must take to stay within the rate limit.
     pub(super) fn min_duration(self, progress: Progress) -> Duration {
         Duration::from_micros(match self {
-            Self::PerNode => progress.busiest_node_bytes as u64 * 1_000_000 / NODE_RATE,
+            Self::PerNode => progress.busiest_node_bytes as u64 * 1_000_000 / DEFAULT_NODE_RATE,
             Self::Total(rate) => progress.full_copy_bytes as u64 * 1_000_000 / rate,
             Self::Unlimited => 0,
         })

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sunstar_admin::UsersAndSettings;
-use sunstar_backup::{BackupFile, Damage, Identity, RestorePoint, Verifier, unpack};
+use sunstar_backup::{BackupFile, BackupIds, Damage, RestorePoint, Verifier, decompress_file};
 use sunstar_base::{ClusterId, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 use sunstar_placement::{BackupName, StoredBackup};
 
-use super::downloads::{Download, READ_AHEAD, download_parts};
+use super::downloads::{Download, READ_AHEAD_PARTS, download_parts};
 use super::outage::{ErrorKind, StoreError};
-use super::progress::{Ticker, format_size, format_time, log};
+use super::progress::{Printer, format_size, format_time, log};
 use super::scratch::ScratchSpace;
 use super::store::{RETRY_HINT, Store};
 use super::summary::describe;
@@ -25,7 +25,6 @@ const GAP_WARNING_THRESHOLD: Duration = Duration::from_secs(5);
 /// The warning for a snapshot taken while a restore was running, which releases before 0.1.5 allowed.
 const MID_RESTORE_WARNING: &str = "was taken during a restore, and may lack keys";
 
-/// Selects which restore point of a backup to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Selector {
     Newest,
@@ -41,9 +40,9 @@ pub(super) fn verify_for_resume(store: &Store) -> Result<Option<Verifier>, Failu
 }
 
 /// Reads the backup ID and cluster ID of each scheduled backup from its first part, which holds nothing else.
-pub(super) fn identify(store: &Store, runs: &[&BackupName]) -> Result<Vec<StoredBackup>, Failure> {
+pub(super) fn read_ids(store: &Store, runs: &[&BackupName]) -> Result<Vec<StoredBackup>, Failure> {
     let mut identified = Vec::new();
-    for batch in runs.chunks(READ_AHEAD) {
+    for batch in runs.chunks(READ_AHEAD_PARTS) {
         thread::scope(|scope| {
             let reads: Vec<_> = batch
                 .iter()
@@ -60,7 +59,7 @@ pub(super) fn identify(store: &Store, runs: &[&BackupName]) -> Result<Vec<Stored
 fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
     let mut chain = Verifier::default();
     let is_known = match run.read(0) {
-        Ok(file) => unpack(file).is_ok_and(|part| chain.read(&part).is_ok()),
+        Ok(file) => decompress_file(file).is_ok_and(|part| chain.read(&part).is_ok()),
         Err(error) if error.is_transient() => return Err(outage_error(&error)),
         // An unreadable old backup, as in an archive tier, must not prevent the restore of a newer one.
         Err(error) => {
@@ -68,11 +67,13 @@ fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
             false
         }
     };
-    let Identity { backup, cluster } = chain.identity();
-    Ok(StoredBackup { location: run.to_string(), identity: is_known.then_some((backup, cluster)) })
+    let BackupIds { backup_id, cluster } = chain.identity();
+    Ok(StoredBackup {
+        location: run.to_string(),
+        identity: is_known.then_some((backup_id, cluster)),
+    })
 }
 
-/// The result of verifying a whole backup.
 pub(super) enum Validity {
     /// The backup is intact. Holds the time of its last restore point and its source cluster.
     Valid { time: WallTime, cluster: ClusterId },
@@ -98,7 +99,7 @@ pub(super) fn verify_backup(store: &Store) -> Result<Validity, Failure> {
         match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.is_restoring))) {
             Ok((cut, is_restoring)) => last = cut.map(|it| (it.time, is_restoring)).or(last),
             Err(damage @ Damage::UnknownFormat(_)) => {
-                return Err(Failure::failed(format!(
+                return Err(Failure::general(format!(
                     "{}; use a newer release",
                     damage_message(store, number, &damage)
                 )));
@@ -114,7 +115,7 @@ pub(super) fn verify_backup(store: &Store) -> Result<Validity, Failure> {
 }
 
 fn outage_error(error: &StoreError) -> Failure {
-    Failure::failed(format!("{}; {RETRY_HINT}", error.cause))
+    Failure::general(format!("{}; {RETRY_HINT}", error.cause))
 }
 
 fn damage_message(store: &Store, number: u64, damage: &Damage) -> String {
@@ -127,10 +128,10 @@ fn read_parts(
     mut visit: impl FnMut(BackupFile<'_>) -> Result<bool, Failure>,
 ) -> Result<(Verifier, u64), Failure> {
     let count = store.list()?.expected_parts;
-    let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, Ticker::new());
+    let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, Printer::new());
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
     for (download, number) in download_parts(store, 0..count) {
-        let refuse = |cause| Failure::failed(format!("{cause}; {remedy}"));
+        let refuse = |cause| Failure::general(format!("{cause}; {remedy}"));
         let Download { file_bytes, part } = download.map_err(|error| {
             if error.is_transient() { outage_error(&error) } else { refuse(error.cause) }
         })?;
@@ -141,7 +142,8 @@ fn read_parts(
         if let Some(cut) = &part.restore_point {
             remedy = format!("{} can still be restored, with --cut {}", describe(cut), cut.number);
         }
-        ticker.tick(|| format!("reading: {number} of {count} parts, {}", format_size(total)));
+        ticker
+            .print_if_due(|| format!("reading: {number} of {count} parts, {}", format_size(total)));
         if !visit(part)? {
             break;
         }
@@ -151,14 +153,13 @@ fn read_parts(
 
 /// A backup that has been verified up to the selected restore point.
 pub(super) struct VerifiedBackup {
-    pub(super) identity: Identity,
-    pub(super) cut: RestorePoint,
-    /// The times of all restore points up to and including `cut`.
+    pub(super) identity: BackupIds,
+    pub(super) point: RestorePoint,
+    /// The times of all restore points up to and including the selected one.
     pub(super) restore_times: Vec<WallTime>,
-    /// Bytes read from the store.
-    pub(super) bytes: u64,
+    pub(super) bytes_read: u64,
     /// The users and settings as of the restore point, if the backup has them.
-    pub(super) roster: Option<UsersAndSettings>,
+    pub(super) metadata: Option<UsersAndSettings>,
     /// A warning if the restore point does not reflect the state at the requested time.
     pub(super) warning: Option<String>,
     pub(super) scratch: ScratchSpace,
@@ -173,14 +174,14 @@ impl VerifiedBackup {
     ) -> Result<Self, Failure> {
         let mut scratch = ScratchSpace::new(store, scratch_max)?;
         let (mut chosen, mut too_late, mut restore_times) = (None, None, Vec::new());
-        let (mut roster, mut newer) = (None, None);
+        let (mut metadata, mut newer) = (None, None);
         // The number of the last restore point that was not taken while a restore was running.
         let mut whole = None;
-        let (chain, bytes) = read_parts(store, |part| {
-            if let Some(bytes) = part.settings {
+        let (chain, bytes_read) = read_parts(store, |part| {
+            if let Some(bytes_read) = part.settings {
                 let damaged =
-                    |error| Failure::failed(format!("the users in {store} are damaged: {error}"));
-                newer = Some(serde_json::from_slice(bytes).map_err(damaged)?);
+                    |error| Failure::general(format!("the users in {store} are damaged: {error}"));
+                newer = Some(serde_json::from_slice(bytes_read).map_err(damaged)?);
             }
             scratch.push(&part)?;
             let Some(cut) = part.restore_point else { return Ok(true) };
@@ -192,7 +193,7 @@ impl VerifiedBackup {
             if !part.is_restoring {
                 whole = Some(cut.number);
             }
-            roster = newer.take().or(roster.take());
+            metadata = newer.take().or(metadata.take());
             restore_times.push(cut.time);
             Ok(choice != Selector::Number(chosen.insert(cut).number))
         })?;
@@ -219,10 +220,10 @@ impl VerifiedBackup {
                 scratch.finish()?;
                 return Ok(Self {
                     identity: chain.identity(),
-                    cut,
+                    point: cut,
                     restore_times,
-                    bytes,
-                    roster,
+                    bytes_read,
+                    metadata,
                     warning,
                     scratch,
                 });
@@ -230,10 +231,10 @@ impl VerifiedBackup {
             (None, _, Some(time)) => {
                 format!("begins at {}; use an earlier backup", format_time(time))
             }
-            _ if bytes == 0 => "holds no backup; check the location".to_owned(),
+            _ if bytes_read == 0 => "holds no backup; check the location".to_owned(),
             _ => "is incomplete: it has no cut; run `sunstar ctl backup` on it again".to_owned(),
         };
-        Err(Failure::failed(format!("{store} {problem}")))
+        Err(Failure::general(format!("{store} {problem}")))
     }
 
     /// Rebuilds each slot once, in no fixed order, and passes it to `visit`. `doing` labels the progress lines.
@@ -242,15 +243,15 @@ impl VerifiedBackup {
         doing: &str,
         mut visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<KeyTotals, Failure> {
-        let (mut totals, mut ticker) = (KeyTotals { keys: 0, digest: 0 }, Ticker::new());
+        let (mut totals, mut ticker) = (KeyTotals { key_count: 0, digest: 0 }, Printer::new());
         let mut slots = 0;
         self.scratch.for_each_slot(&mut |content| {
             visit(content)?;
-            totals.keys += content.key_count();
+            totals.key_count += content.key_count();
             totals.digest = totals.digest.wrapping_add(content.digest());
             slots += 1;
-            let keys = totals.keys;
-            ticker.tick(|| format!("{doing}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
+            let keys = totals.key_count;
+            ticker.print_if_due(|| format!("{doing}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
             Ok(())
         })?;
         assert_eq!(slots, SLOT_COUNT, "each slot is in one batch");
@@ -273,9 +274,8 @@ fn gap_warning(choice: Selector, cut: &RestorePoint, next: Option<WallTime>) -> 
     Some(format!("{asked} is {place}: using {cut}, which lacks the writes of {seconds:.1} s"))
 }
 
-/// The key count and digest of a restore point.
 pub(super) struct KeyTotals {
-    pub(super) keys: usize,
+    pub(super) key_count: usize,
     /// A hash of the data that is independent of the cluster that holds it.
     pub(super) digest: u64,
 }
@@ -283,12 +283,12 @@ pub(super) struct KeyTotals {
 impl KeyTotals {
     pub(super) fn to_json(&self, cut: &RestorePoint) -> Value {
         let digest = format!("{:016x}", self.digest);
-        json!({ "cut": cut.number, "time": format_time(cut.time), "keys": self.keys, "digest": digest })
+        json!({ "cut": cut.number, "time": format_time(cut.time), "keys": self.key_count, "digest": digest })
     }
 }
 
 impl Display for KeyTotals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} keys, digest {:016x}", self.keys, self.digest)
+        write!(f, "{} keys, digest {:016x}", self.key_count, self.digest)
     }
 }

@@ -47,15 +47,15 @@ const MEMORY_RECLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 const TTL_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
 
 pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::open_store(matches, arguments::location(matches))?;
+    let store = arguments::open_store(matches, arguments::backup_location(matches))?;
     let (master, replaces) = (MasterClient::from_args(matches), matches.get_flag("replace"));
     // Reading the backup may take a long time, so the cluster is checked both before and after.
     let (version, query) = {
-        let mut target = Target::scan_slots(&master)?;
+        let mut target = TargetCluster::scan_slots(&master)?;
         if !replaces {
             target.check_empty_or_resuming(None)?;
         }
-        (version::probe_backup_formats(&mut target.client)?, target.backup_query()?)
+        (version::probe_backup_formats(&mut target.client)?, target.backup_criteria()?)
     };
     let mut dry_run = DryRun::new(version, wall_time());
     let (mut backup, origin) =
@@ -63,26 +63,26 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let is_newest =
         origin.is_scheduled() && arguments::restore_point_choice(matches) == Selector::Newest;
     let suffix = if is_newest { NEWEST_BACKUP_SUFFIX } else { "" };
-    let (id, cut) = (format!("{:016x}{suffix}", backup.identity.backup), backup.cut.clone());
+    let (id, cut) = (format!("{:016x}{suffix}", backup.identity.backup_id), backup.point.clone());
     let (mut hashes, mut slot_bytes) = (vec![0; SLOT_COUNT.into()], vec![0; SLOT_COUNT.into()]);
     let checked = backup.for_each_slot("checking", |content| {
         let (slot, export) = (content.slot(), build_export(content, &cut, Some(&id)));
         hashes[slot.position()] = export.content_hash();
         slot_bytes[slot.position()] =
-            dry_run.load(content, &export, cut.time_offsets.get(slot))?.bytes;
+            dry_run.load(content, &export, cut.expiry_offsets.get(slot))?.bytes;
         Ok(())
     })?;
-    origin.check_not_empty_if_ambiguous(checked.keys)?;
-    let limits = MemorySettings::read(matches, &master, backup.roster.as_ref())?;
+    origin.check_not_empty_if_ambiguous(checked.key_count)?;
+    let limits = MemorySettings::read(matches, &master, backup.metadata.as_ref())?;
     let lasting = if limits.evicts_keys() && limits.evicts_only_volatile() {
         no_ttl_bytes(&mut backup, version)?
     } else {
         Vec::new()
     };
     let capacity = Capacity::read(&master, &slot_bytes, &lasting, &limits)?;
-    spreading::spread_slots(&master, &capacity, arguments::timeout(matches))?;
-    let may_evict = capacity.check(&master)?;
-    let mut target = Target { may_evict, ..Target::scan_slots(&master)? };
+    spreading::spread_slots(&master, &capacity, arguments::timeout_from_args(matches))?;
+    let eviction_warned = capacity.check(&master)?;
+    let mut target = TargetCluster { eviction_warned, ..TargetCluster::scan_slots(&master)? };
     if !replaces {
         target.check_empty_or_resuming(Some(&id))?;
     }
@@ -97,16 +97,17 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     });
     let totals = totals.map_err(add_unfinished_hint)?;
     target.drain_in_flight(0)?;
-    let evicted = if may_evict || MemorySettings::read(matches, &master, None)?.evicts_keys() {
-        Target::scan_slots(&master)?
+    let evicted = if eviction_warned || MemorySettings::read(matches, &master, None)?.evicts_keys()
+    {
+        TargetCluster::scan_slots(&master)?
             .count_evicted(&mut backup, &hashes, &id)
             .map_err(add_unfinished_hint)?
     } else {
         0
     };
-    if evicted > 0 && !may_evict {
+    if evicted > 0 && !eviction_warned {
         target.ensure_restore_marker(&id)?;
-        return Err(Failure::failed(format!(
+        return Err(Failure::general(format!(
             "the restore is unfinished: the cluster has evicted {evicted} of its keys; raise `maxmemory` or --memory, \
              and run the command again with --replace"
         )));
@@ -114,7 +115,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     target.mark_restore_done(&id, is_intact)?;
     let mut json = totals.to_json(&cut);
     json["warning"] = backup.warning.into();
-    let (users, settings) = roster::restore(matches, &master, backup.roster)?;
+    let (users, settings) = roster::restore_users_and_settings(matches, &master, backup.metadata)?;
     (json["users"], json["settings"]) = (users.into(), settings.into());
     json["evicted_keys"] = evicted.into();
     let loss = (evicted > 0)
@@ -135,30 +136,30 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
 /// Returns, for each slot, the memory used by keys without a TTL.
 fn no_ttl_bytes(backup: &mut VerifiedBackup, version: ClusterVersion) -> Result<Vec<u64>, Failure> {
     let mut dry_run = DryRun::new(version, WallTime(wall_time().0 + TTL_MAX.0));
-    let (cut, mut bytes) = (backup.cut.clone(), vec![0; SLOT_COUNT.into()]);
+    let (cut, mut bytes) = (backup.point.clone(), vec![0; SLOT_COUNT.into()]);
     backup.for_each_slot("measuring", |content| {
         let (slot, export) = (content.slot(), build_export(content, &cut, None));
-        bytes[slot.position()] = dry_run.load(content, &export, cut.time_offsets.get(slot))?.bytes;
+        bytes[slot.position()] =
+            dry_run.load(content, &export, cut.expiry_offsets.get(slot))?.bytes;
         Ok(())
     })?;
     Ok(bytes)
 }
 
-/// The destination cluster of a restore.
-struct Target {
+struct TargetCluster {
     client: Client,
     /// Each slot's state before the restore, except that the hash is updated as the slot is loaded.
     slots: Vec<SlotState>,
     in_flight: VecDeque<PendingLoad>,
     in_flight_bytes: usize,
     /// Whether the user was warned that keys may be evicted.
-    may_evict: bool,
+    eviction_warned: bool,
 }
 
 /// A slot's hash, key count and time, as returned by the internal `SLOTHASH` and `LOADSLOT` commands.
 struct SlotState {
     hash: u64,
-    keys: u64,
+    key_count: u64,
     /// The slot's current time, in milliseconds.
     now_ms: u64,
 }
@@ -171,19 +172,19 @@ struct PendingLoad {
     /// The hash that the slot must have afterwards. Set only for the slot's last chunk.
     expected_hash: Option<u64>,
     /// The number of keys in the whole slot.
-    keys: u64,
-    /// The slot's earliest expiry. After it, keys from earlier chunks may have expired, so the hash is not checked.
+    key_count: u64,
+    /// The earliest key expiry in the slot. Once it has passed, loaded keys may be gone, so the hash is not checked.
     first_expiry: Option<u64>,
 }
 
-impl Target {
+impl TargetCluster {
     fn scan_slots(master: &MasterClient) -> Result<Self, Failure> {
-        let (mut client, call) = (LinkPool::new(master)?.client()?, call_of(["SLOTHASH"]));
+        let (mut client, call) = (LinkPool::new(master)?.connect_client()?, call_of(["SLOTHASH"]));
         let begun = now();
         loop {
             let submit = |slot| client.submit(Command::CallSlot { slot, call: &call, reads: true });
             let tickets: Result<Vec<_>, _> = Slot::all().map(submit).collect();
-            let tickets = tickets.map_err(Failure::failed)?;
+            let tickets = tickets.map_err(Failure::general)?;
             let states: Vec<_> =
                 tickets.into_iter().map(|it| await_slot_state(&mut client, it)).collect();
             match states.into_iter().collect() {
@@ -193,14 +194,14 @@ impl Target {
                         slots,
                         in_flight: VecDeque::new(),
                         in_flight_bytes: 0,
-                        may_evict: false,
+                        eviction_warned: false,
                     });
                 }
                 Err(_) if begun.elapsed() < UPGRADE_TIMEOUT => {
                     sleep_until(now() + backoff(begun.elapsed(), SCAN_RETRY_DELAY));
                 }
                 Err(cause) => {
-                    return Err(Failure::failed(format!(
+                    return Err(Failure::general(format!(
                         "cannot look at the cluster's slots: {cause}; a restore needs a healthy cluster at cluster version 3 or later"
                     )));
                 }
@@ -209,8 +210,8 @@ impl Target {
     }
 
     /// Builds the criteria for selecting a scheduled backup: this cluster's ID and any restore to resume.
-    fn backup_query(&mut self) -> Result<Criteria, Failure> {
-        let marker = self.client.get(MARKER).map_err(Failure::failed)?.value.unwrap_or_default();
+    fn backup_criteria(&mut self) -> Result<Criteria, Failure> {
+        let marker = self.client.get(MARKER).map_err(Failure::general)?.value.unwrap_or_default();
         let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
         let resumed = id.and_then(|it| u64::from_str_radix(it, 16).ok());
         Ok(Criteria { source: None, target: Some(self.client.cluster()), resumed })
@@ -218,13 +219,13 @@ impl Target {
 
     /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).
     fn check_empty_or_resuming(&mut self, id: Option<&str>) -> Result<(), Failure> {
-        let keys: u64 = self.slots.iter().map(|slot| slot.keys).sum();
-        let marker = self.client.get(MARKER).map_err(Failure::failed)?.value;
+        let keys: u64 = self.slots.iter().map(|slot| slot.key_count).sum();
+        let marker = self.client.get(MARKER).map_err(Failure::general)?.value;
         let id = id.unwrap_or_default().trim_end_matches(NEWEST_BACKUP_SUFFIX);
         if keys == 0 || marker.is_some_and(|marker| marker.starts_with(id.as_bytes())) {
             return Ok(());
         }
-        Err(Failure::failed(format!(
+        Err(Failure::general(format!(
             "the cluster holds {keys} keys; restore into an empty cluster, or delete them with --replace"
         )))
     }
@@ -238,10 +239,10 @@ impl Target {
     ) -> Result<u64, Failure> {
         // The restore marker can be evicted too, and must not be counted as a key of the backup.
         let id = self.client.get(MARKER).map_err(unfinished_error)?.value.map(|_| id);
-        let (slots, cut) = (&self.slots, backup.cut.clone());
+        let (slots, cut) = (&self.slots, backup.point.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != hashes[slot.position()];
         let date_ms = |slot: Slot| {
-            slots[slot.position()].now_ms.saturating_add_signed(cut.time_offsets.get(slot))
+            slots[slot.position()].now_ms.saturating_add_signed(cut.expiry_offsets.get(slot))
         };
         let Some(date_ms) = Slot::all().filter(|&it| has_changed(it)).map(date_ms).max() else {
             return Ok(0);
@@ -255,9 +256,9 @@ impl Target {
                 let left = dry_run.load(
                     content,
                     &build_export(content, &cut, id),
-                    cut.time_offsets.get(slot),
+                    cut.expiry_offsets.get(slot),
                 )?;
-                lost += left.keys.saturating_sub(slots[slot.position()].keys);
+                lost += left.key_count.saturating_sub(slots[slot.position()].key_count);
             }
             Ok(())
         })?;
@@ -278,8 +279,8 @@ impl Target {
                 let empty = SlotContent::new(slot);
                 let marker = is_marked.then_some(id);
                 self.load(&empty, cut, marker)?;
-                // Keep retrying the marker, because without it a backup would treat the half-emptied cluster as complete.
-                if !is_marked && self.slots[slot.position()].keys > 0 {
+                // Retry writing the restore marker, or a backup would treat the half-emptied cluster as complete.
+                if !is_marked && self.slots[slot.position()].key_count > 0 {
                     emptied += 1;
                     if emptied.is_power_of_two() {
                         self.drain_in_flight(0)?;
@@ -303,7 +304,7 @@ impl Target {
     /// affected the loaded keys too.
     fn has_restore_marker(&mut self, id: &str) -> Result<bool, Failure> {
         let marker = self.client.get(MARKER).map_err(unfinished_error)?.value;
-        Ok(marker.map_or(self.may_evict, |it| it == id.as_bytes()))
+        Ok(marker.map_or(self.eviction_warned, |it| it == id.as_bytes()))
     }
 
     /// Rewrites a missing restore marker before the restore fails, so that the partial data is not backed up.
@@ -314,13 +315,13 @@ impl Target {
         Ok(())
     }
 
-    /// Completes the restore by deleting its marker. `was_intact`: the marker existed before its own slot was loaded.
+    /// Deletes the restore-in-progress marker key. Fails unless the key `was_intact` before its slot was loaded.
     fn mark_restore_done(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
         if was_intact && self.has_restore_marker(id)? {
             return self.client.delete(MARKER).map(drop).map_err(unfinished_error);
         }
         self.ensure_restore_marker(id)?;
-        Err(Failure::failed(
+        Err(Failure::general(
             "the restore is unfinished: keys were deleted meanwhile, or another restore has begun; keep clients away, \
              and run the command again with --replace",
         ))
@@ -342,12 +343,12 @@ impl Target {
         id: Option<&str>,
     ) -> Result<(), Failure> {
         let (slot, export) = (content.slot(), build_export(content, cut, id));
-        let (hash, keys) = (export.content_hash(), export.key_count());
+        let (hash, key_count) = (export.content_hash(), export.key_count());
         if std::mem::replace(&mut self.slots[slot.position()].hash, hash) == hash {
             return Ok(());
         }
         for (number, (call, is_last)) in
-            dry_run::load_commands(&export, cut.time_offsets.get(slot)).enumerate()
+            dry_run::load_commands(&export, cut.expiry_offsets.get(slot)).enumerate()
         {
             let command = Command::CallSlot { slot, call: &call, reads: false };
             let ticket = self.client.submit(command).map_err(unfinished_error)?;
@@ -358,7 +359,7 @@ impl Target {
                 slot,
                 bytes: call.len(),
                 expected_hash: hash,
-                keys,
+                key_count,
                 first_expiry,
             });
             self.in_flight_bytes += call.len();
@@ -378,7 +379,7 @@ impl Target {
             let state =
                 await_slot_state(&mut self.client, load.ticket).map_err(|cause| failed(&cause))?;
             let has_expired = load.first_expiry.is_some_and(|expiry| expiry <= state.now_ms);
-            let has_evicted = self.may_evict && state.keys < load.keys;
+            let has_evicted = self.eviction_warned && state.key_count < load.key_count;
             if load.expected_hash.is_some_and(|hash| hash != state.hash)
                 && !has_expired
                 && !has_evicted
@@ -407,16 +408,17 @@ fn await_slot_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, St
         Some(Reply::Array(fields)) => fields,
         _ => Vec::new(),
     };
-    let [Reply::Integer(hash), Reply::Integer(keys), Reply::Integer(now_ms)] = fields[..] else {
+    let [Reply::Integer(hash), Reply::Integer(key_count), Reply::Integer(now_ms)] = fields[..]
+    else {
         return Err("the reply is malformed".to_owned());
     };
-    let [hash, keys, now_ms] = [hash, keys, now_ms].map(i64::cast_unsigned);
-    Ok(SlotState { hash, keys, now_ms })
+    let [hash, key_count, now_ms] = [hash, key_count, now_ms].map(i64::cast_unsigned);
+    Ok(SlotState { hash, key_count, now_ms })
 }
 
 fn unfinished_error(cause: impl Display) -> Failure {
     let text = format!("the restore is unfinished: {cause}; run the command again to continue");
-    Failure { has_cleanup_hint: true, ..Failure::failed(text) }
+    Failure { has_cleanup_hint: true, ..Failure::general(text) }
 }
 
 /// Marks an error as leaving the restore unfinished. The store and scratch file can fail after loading has begun.

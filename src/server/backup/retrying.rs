@@ -6,7 +6,7 @@ use sunstar_backup::BackupError;
 use sunstar_cli::failure::Failure;
 
 use super::links::LinkPool;
-use super::progress::{Ticker, backoff, now, sleep_until};
+use super::progress::{Printer, backoff, now, sleep_until};
 
 /// The minimum retry delay. The delay is longer after an attempt that blocked clients for long.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
@@ -16,7 +16,7 @@ pub(super) struct FailedAttempt {
     pub(super) error: BackupError,
     pub(super) started_at: Instant,
     /// When data was last received, in this attempt or an earlier one.
-    pub(super) progress_at: Instant,
+    pub(super) received_at: Instant,
 }
 
 impl FailedAttempt {
@@ -28,22 +28,22 @@ impl FailedAttempt {
         self,
         timeout: Duration,
         links: &mut LinkPool,
-        ticker: &mut Ticker,
+        ticker: &mut Printer,
     ) -> Result<(), Failure> {
         let cause = match self.error {
-            BackupError::Fatal(cause) => return Err(Failure::failed(cause)),
+            BackupError::Fatal(cause) => return Err(Failure::general(cause)),
             BackupError::Transient(cause) => cause,
         };
-        if self.progress_at.elapsed() >= timeout {
+        if self.received_at.elapsed() >= timeout {
             return Err(Failure::unreachable(format!(
                 "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
                 timeout.as_secs()
             )));
         }
-        ticker.tick(|| format!("retrying: {cause}"));
+        ticker.print_if_due(|| format!("retrying: {cause}"));
         links.rotate_map_source();
-        let spent = self.started_at.max(self.progress_at).elapsed();
-        sleep_until(now() + backoff(self.progress_at.elapsed(), RETRY_DELAY_MIN.max(4 * spent)));
+        let spent = self.started_at.max(self.received_at).elapsed();
+        sleep_until(now() + backoff(self.received_at.elapsed(), RETRY_DELAY_MIN.max(4 * spent)));
         Ok(())
     }
 }

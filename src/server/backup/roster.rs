@@ -13,7 +13,7 @@ use sunstar_remote::master::MasterClient;
 use super::progress::log;
 
 /// Restores the backup's users and settings, and returns how many of each were restored.
-pub(super) fn restore(
+pub(super) fn restore_users_and_settings(
     matches: &ArgMatches,
     master: &MasterClient,
     roster: Option<UsersAndSettings>,
@@ -21,7 +21,7 @@ pub(super) fn restore(
     let Some(roster) = roster.filter(|_| !matches.get_flag("keys-only")) else { return Ok((0, 0)) };
     let replaces = matches.get_flag("replace-users");
     let failed = |why: AdminError| {
-        Failure::failed(format!(
+        Failure::general(format!(
             "the keys are restored, but not all users and settings: {}; repeat with --replace --replace-users",
             why.text()
         ))
@@ -43,7 +43,8 @@ pub(super) fn restore(
         log("the cluster keeps its own users; --replace-users would take the backup's");
     }
     // Restore this command's own user last, because that may invalidate its password.
-    let own = connection::access().credentials.as_ref().map_or(&b"default"[..], |it| it.parts().0);
+    let own =
+        connection::security().credentials.as_ref().map_or(&b"default"[..], |it| it.parts().0);
     users.sort_by_key(|(name, _)| name.as_bytes() == own);
     if users.iter().any(|(name, _)| name == "default") {
         log(

@@ -17,7 +17,7 @@ use sunstar_admin::{Archiver, BackupSource, BackupStores};
 use sunstar_backup::RESTORE_MARKER;
 use sunstar_base::{ClusterId, WallTime};
 
-use self::child::Child;
+use self::child::ChildProcess;
 use self::messages::{Operation, STALL_TIMEOUT};
 pub use self::worker::maybe_run_worker;
 use super::links::LinkPool;
@@ -31,12 +31,12 @@ pub const BACKEND_FACTORY: Archiver = || Box::new(WorkerClient { child: None });
 /// Accesses backup stores through a child process.
 struct WorkerClient {
     /// The child process. Started on first use, and restarted on the next use after it dies.
-    child: Option<Child>,
+    child: Option<ChildProcess>,
 }
 
 /// A new backup that is written through the child process.
 struct Upload<'a> {
-    stores: &'a mut WorkerClient,
+    worker: &'a mut WorkerClient,
     location: &'a str,
 }
 
@@ -47,7 +47,7 @@ impl WorkerClient {
         location: &str,
         part: &[u8],
     ) -> Result<T, String> {
-        let mut child = self.child.take().map_or_else(Child::start, Ok)?;
+        let mut child = self.child.take().map_or_else(ChildProcess::start, Ok)?;
         let result = child.call(operation, location, part)?;
         self.child = Some(child);
         serde_json::from_value(result?).map_err(|error| error.to_string())
@@ -56,7 +56,8 @@ impl WorkerClient {
 
 impl BackupStores for WorkerClient {
     fn is_restoring(&self, source: &BackupSource) -> Result<bool, String> {
-        let mut client = LinkPool::from_source(source).client().map_err(|failure| failure.text)?;
+        let mut client =
+            LinkPool::from_source(source).connect_client().map_err(|failure| failure.text)?;
         let marker = client.get(RESTORE_MARKER).map_err(|error| {
             format!("cannot read the cluster: {error}; see `sunstar ctl health`")
         })?;
@@ -68,14 +69,14 @@ impl BackupStores for WorkerClient {
     }
 
     fn take(&mut self, source: BackupSource, location: &str) -> Result<(WallTime, u64), String> {
-        let (links, roster) = (LinkPool::from_source(&source), source.users_and_settings);
+        let (links, metadata) = (LinkPool::from_source(&source), source.users_and_settings);
         let job = Options {
-            rate: Rate::parse(source.backup_rate),
+            rate_limit: Rate::parse(source.backup_rate),
             timeout: STALL_TIMEOUT,
-            roster,
+            metadata,
             reporter: None,
         };
-        let (cut, bytes) = back_up_to_sink(links, Upload { stores: self, location }, job)
+        let (cut, bytes) = back_up_to_sink(links, Upload { worker: self, location }, job)
             .map_err(|failure| failure.text)?;
         Ok((cut.time, bytes))
     }
@@ -95,10 +96,10 @@ impl BackupStores for WorkerClient {
 
 impl Sink for Upload<'_> {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
-        self.stores.call(Operation::Write { number, packs }, self.location, &part)
+        self.worker.call(Operation::Write { number, packs }, self.location, &part)
     }
 
     fn sync(&mut self) -> Result<u64, String> {
-        self.stores.call(Operation::Sync, self.location, &[])
+        self.worker.call(Operation::Sync, self.location, &[])
     }
 }

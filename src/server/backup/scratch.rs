@@ -10,8 +10,8 @@ use sunstar_kv::SlotContent;
 
 use super::batches::{Batch, SlotIndex, total_part_reads};
 use super::downloads::download_parts;
-use super::progress::{Ticker, format_size, log};
-use super::spool::{Spool, scattered_buckets};
+use super::progress::{Printer, format_size, log};
+use super::spool::{Spool, interleaved_buckets};
 use super::store::Store;
 
 /// Temporary storage from which a backup's slots are rebuilt as of a restore point.
@@ -23,7 +23,7 @@ pub(super) struct ScratchSpace {
     is_limit_explicit: bool,
     /// The spooled size of all chunks seen so far. Spooling stops once this exceeds `bytes_max`.
     bytes: u64,
-    index: SlotIndex,
+    slot_index: SlotIndex,
     /// The checksum of each backup file read so far, used to detect a file that changes after verification.
     checksums: Vec<u32>,
     /// The number of backup files up to and including the selected restore point.
@@ -42,7 +42,7 @@ impl ScratchSpace {
             is_limit_explicit: bytes_max.is_some(),
             spool,
             bytes: 0,
-            index: SlotIndex::new(),
+            slot_index: SlotIndex::new(),
             checksums: Vec::new(),
             committed_parts: 0,
             batches: Vec::new(),
@@ -52,7 +52,7 @@ impl ScratchSpace {
     /// Adds the backup's next part.
     pub(super) fn push(&mut self, part: &BackupFile<'_>) -> Result<(), Failure> {
         for &(slot, piece) in &part.chunks {
-            self.index.add(slot, self.checksums.len() as u64, Spool::stored_size(piece));
+            self.slot_index.add(slot, self.checksums.len() as u64, Spool::stored_size(piece));
             self.bytes += Spool::stored_size(piece);
             if self.fits() {
                 self.spool.push(slot, piece)?;
@@ -75,14 +75,14 @@ impl ScratchSpace {
         if self.fits() {
             return Ok(());
         }
-        let largest = self.index.slot_bytes_max();
+        let largest = self.slot_index.slot_bytes_max();
         if self.is_limit_explicit && largest > self.bytes_max {
-            return Err(Failure::failed(format!(
+            return Err(Failure::general(format!(
                 "the largest slot of {} takes {largest} bytes; raise --max-scratch to at least that",
                 self.store
             )));
         }
-        self.batches = self.index.batches(self.bytes_max);
+        self.batches = self.slot_index.batches(self.bytes_max);
         log(&format!(
             "the backup unpacks to {}, over the {} of --max-scratch: each pass takes {} batches, with {} reads of its {} parts",
             format_size(self.bytes),
@@ -106,11 +106,11 @@ impl ScratchSpace {
         visit: &mut dyn FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         if self.fits() {
-            return self.rebuild(&SlotSet::full(), visit);
+            return self.rebuild_slots(&SlotSet::full(), visit);
         }
         for batch in 0..self.batches.len() {
             let slots = self.load_batch(batch)?;
-            self.rebuild(&slots, visit)?;
+            self.rebuild_slots(&slots, visit)?;
         }
         Ok(())
     }
@@ -119,25 +119,25 @@ impl ScratchSpace {
         self.bytes <= self.bytes_max
     }
 
-    fn rebuild(
+    fn rebuild_slots(
         &mut self,
         slots: &SlotSet,
         visit: &mut dyn FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        scattered_buckets().try_for_each(|bucket| {
-            self.spool.rebuild(bucket, slots)?.try_for_each(|it| visit(&it?))
+        interleaved_buckets().try_for_each(|bucket| {
+            self.spool.rebuild_bucket(bucket, slots)?.try_for_each(|it| visit(&it?))
         })
     }
 
     /// Replaces the spool's contents with the batch at `position`. Returns the batch's slots.
     fn load_batch(&mut self, position: usize) -> Result<SlotSet, Failure> {
-        let (batch, mut ticker) = (&self.batches[position], Ticker::new());
+        let (batch, mut ticker) = (&self.batches[position], Printer::new());
         let slots: SlotSet = batch.slots.iter().copied().collect();
         self.spool.clear();
         let numbers = batch.parts().take_while(|&it| it < self.committed_parts as u64);
         for (download, number) in download_parts(&self.store, numbers) {
             let failed = |cause| {
-                Failure::failed(format!(
+                Failure::general(format!(
                     "{cause}; the backup must stay readable until the command ends"
                 ))
             };
@@ -151,7 +151,7 @@ impl ScratchSpace {
                     self.spool.push_committed(slot, piece)?;
                 }
             }
-            ticker.tick(|| {
+            ticker.print_if_due(|| {
                 format!("reading: batch {} of {}, part {number}", position + 1, self.batches.len())
             });
         }

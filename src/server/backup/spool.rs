@@ -12,8 +12,8 @@ use sunstar_base::{Index, SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::{CommitDecisions, SlotContent, SlotExport, StreamedSlot, round_base_hash};
 
-const BUCKETS: usize = 256;
-pub(super) const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKETS;
+const BUCKET_COUNT: usize = 256;
+pub(super) const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKET_COUNT;
 
 /// The size of a bucket's write buffer. A larger chunk is written as its own extent.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -22,30 +22,29 @@ const BUFFER_BYTES: usize = 16 << 10;
 const CHUNK_BYTES: usize = 512 << 10;
 
 /// The size of each chunk's header: the chunk's length and its slot's index in the bucket.
-const HEADER_BYTES: usize = 5;
+const CHUNK_HEADER_BYTES: usize = 5;
 
 pub(super) struct Spool {
     /// An anonymous temporary file, which is deleted when the process exits.
     file: File,
     length: u64,
-    buckets: Vec<Bucket>,
+    buckets: Vec<SlotBucket>,
     /// The transaction outcomes found in all chunks, including those after the last restore point.
     txn_outcomes: CommitDecisions,
     committed_outcomes: CommitDecisions,
 }
 
 #[derive(Clone, Default)]
-struct Bucket {
-    extents: Vec<Span>,
+struct SlotBucket {
+    extents: Vec<Extent>,
     buffer: Vec<u8>,
-    piece_count: usize,
+    chunk_count: usize,
     /// The number of chunks up to the last restore point.
-    committed_pieces: usize,
+    committed_chunks: usize,
 }
 
-/// A byte range in the spool file.
 #[derive(Clone, Copy)]
-struct Span {
+struct Extent {
     offset: u64,
     length: usize,
 }
@@ -53,7 +52,7 @@ struct Span {
 /// The chunks needed to rebuild one slot as of the last restore point.
 #[derive(Clone, Default)]
 struct SlotHistory {
-    pieces: Vec<Span>,
+    chunk_spans: Vec<Extent>,
     /// Whether incremental changes follow the slot's full copy.
     has_changes: bool,
 }
@@ -61,14 +60,14 @@ struct SlotHistory {
 impl Spool {
     pub(super) fn new() -> Result<Self, Failure> {
         let (file, buckets) =
-            (with_tmpdir_hint(tempfile::tempfile())?, vec![Bucket::default(); BUCKETS]);
+            (with_tmpdir_hint(tempfile::tempfile())?, vec![SlotBucket::default(); BUCKET_COUNT]);
         let (txn_outcomes, committed_outcomes) = Default::default();
         Ok(Self { file, length: 0, buckets, txn_outcomes, committed_outcomes })
     }
 
     /// Returns the number of bytes that `piece` occupies in the file.
     pub(super) const fn stored_size(piece: &[u8]) -> u64 {
-        (HEADER_BYTES + piece.len()) as u64
+        (CHUNK_HEADER_BYTES + piece.len()) as u64
     }
 
     /// Returns the free space in the file system, or `None` if it does not report a size.
@@ -79,7 +78,7 @@ impl Spool {
 
     pub(super) fn push(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
         self.txn_outcomes.scan_chunk(piece);
-        self.buffer_piece(slot, piece)
+        self.buffer_chunk(slot, piece)
     }
 
     /// Records only a chunk's transaction outcomes, which may affect any slot, and discards its data.
@@ -89,23 +88,23 @@ impl Spool {
 
     /// Discards all chunks but keeps their transaction outcomes. New chunks overwrite the file.
     pub(super) fn clear(&mut self) {
-        self.buckets.fill(Bucket::default());
+        self.buckets.fill(SlotBucket::default());
         self.length = 0;
     }
 
     /// Re-adds a chunk from before the last restore point after `clear`.
     pub(super) fn push_committed(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        self.buckets[slot.position() / BUCKET_SLOTS].committed_pieces += 1;
-        self.buffer_piece(slot, piece)
+        self.buckets[slot.position() / BUCKET_SLOTS].committed_chunks += 1;
+        self.buffer_chunk(slot, piece)
     }
 
-    fn buffer_piece(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        let (bucket, size) = (slot.position() / BUCKET_SLOTS, HEADER_BYTES + piece.len());
+    fn buffer_chunk(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
+        let (bucket, size) = (slot.position() / BUCKET_SLOTS, CHUNK_HEADER_BYTES + piece.len());
         if self.buckets[bucket].buffer.len() + size > BUFFER_BYTES {
             self.flush(bucket)?;
         }
-        let Bucket { buffer, piece_count, .. } = &mut self.buckets[bucket];
-        *piece_count += 1;
+        let SlotBucket { buffer, chunk_count, .. } = &mut self.buckets[bucket];
+        *chunk_count += 1;
         buffer.reserve_exact(size.max(BUFFER_BYTES) - buffer.len());
         buffer.extend(u32::try_from(piece.len()).expect("it fits a part").to_le_bytes());
         buffer.push(u8::try_from(slot.position() % BUCKET_SLOTS).expect("a bucket has few slots"));
@@ -116,11 +115,11 @@ impl Spool {
     /// Marks the chunks pushed so far as a complete restore point.
     pub(super) fn commit(&mut self) {
         self.committed_outcomes.clone_from(&self.txn_outcomes);
-        self.buckets.iter_mut().for_each(|bucket| bucket.committed_pieces = bucket.piece_count);
+        self.buckets.iter_mut().for_each(|bucket| bucket.committed_chunks = bucket.chunk_count);
     }
 
     /// Rebuilds the `slots` in `bucket` as of the last restore point, checking each against the source's hashes.
-    pub(super) fn rebuild(
+    pub(super) fn rebuild_bucket(
         &mut self,
         bucket: usize,
         slots: &SlotSet,
@@ -135,10 +134,10 @@ impl Spool {
         &mut self,
         mut visit: impl FnMut(Slot, &StreamedSlot<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        for bucket in 0..BUCKETS {
+        for bucket in 0..BUCKET_COUNT {
             for (slot, history) in self.slot_histories(bucket)? {
                 if !history.has_changes {
-                    let piece = |number| self.read_piece(&history.pieces, number);
+                    let piece = |number| self.read_chunk(&history.chunk_spans, number);
                     let round = with_tmpdir_hint(StreamedSlot::read(slot, &piece))?;
                     if !self.committed_outcomes.affects_slot(round.records()) {
                         visit(slot, &round)?;
@@ -147,7 +146,7 @@ impl Spool {
                 }
                 let length = self.length;
                 let pieces = self.compact_slot(slot, &history)?;
-                let piece = |number| self.read_piece(&pieces, number);
+                let piece = |number| self.read_chunk(&pieces, number);
                 visit(slot, &with_tmpdir_hint(StreamedSlot::read(slot, &piece))?)?;
                 self.length = length;
             }
@@ -156,17 +155,17 @@ impl Spool {
     }
 
     /// Rebuilds a slot as of the last restore point, and appends it to the file as one full copy.
-    fn compact_slot(&mut self, slot: Slot, history: &SlotHistory) -> Result<Vec<Span>, Failure> {
+    fn compact_slot(&mut self, slot: Slot, history: &SlotHistory) -> Result<Vec<Extent>, Failure> {
         let content = self.rebuild_slot(slot, history)?;
-        let mut round = SlotExport::for_backup(slot, Some(content.table())).contents(Index::ZERO);
+        let mut round = SlotExport::for_backup(slot, Some(content.table())).all_chunks(Index::ZERO);
         std::iter::from_fn(|| round.next_piece(CHUNK_BYTES)).map(|it| self.append(&it)).collect()
     }
 
     fn rebuild_slot(&self, slot: Slot, history: &SlotHistory) -> Result<SlotContent, Failure> {
         let mut content = SlotContent::new(slot);
-        for &span in &history.pieces {
+        for &span in &history.chunk_spans {
             content.apply(&with_tmpdir_hint(self.read(span))?).map_err(|_| {
-                Failure::failed(format!(
+                Failure::general(format!(
                     "the backup is damaged: slot {slot} does not have the hash that it had in the cluster; try an earlier cut"
                 ))
             })?;
@@ -181,16 +180,17 @@ impl Spool {
         bucket: usize,
     ) -> Result<impl Iterator<Item = (Slot, SlotHistory)> + use<>, Failure> {
         self.flush(bucket)?;
-        let Bucket { extents, committed_pieces, .. } = &self.buckets[bucket];
+        let SlotBucket { extents, committed_chunks, .. } = &self.buckets[bucket];
         let (mut histories, mut left) =
-            (vec![SlotHistory::default(); BUCKET_SLOTS], *committed_pieces);
+            (vec![SlotHistory::default(); BUCKET_SLOTS], *committed_chunks);
         for &extent in extents {
             let (bytes, mut at) = (with_tmpdir_hint(self.read(extent))?, 0);
             while left > 0
-                && let Some(&[a, b, c, d, position]) = bytes[at..].first_chunk::<HEADER_BYTES>()
+                && let Some(&[a, b, c, d, position]) =
+                    bytes[at..].first_chunk::<CHUNK_HEADER_BYTES>()
             {
                 let (start, length) =
-                    (at + HEADER_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
+                    (at + CHUNK_HEADER_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
                 (at, left) = (start + length, left - 1);
                 let history = &mut histories[usize::from(position)];
                 match round_base_hash(&bytes[start..at]) {
@@ -198,7 +198,7 @@ impl Spool {
                     Some(_) => history.has_changes = true,
                     None => {}
                 }
-                history.pieces.push(Span { offset: extent.offset + start as u64, length });
+                history.chunk_spans.push(Extent { offset: extent.offset + start as u64, length });
             }
         }
         Ok(Slot::all().skip(bucket * BUCKET_SLOTS).zip(histories))
@@ -213,18 +213,18 @@ impl Spool {
         Ok(())
     }
 
-    fn append(&mut self, bytes: &[u8]) -> Result<Span, Failure> {
+    fn append(&mut self, bytes: &[u8]) -> Result<Extent, Failure> {
         let offset = self.length;
         with_tmpdir_hint(self.file.write_all_at(bytes, offset))?;
         self.length += bytes.len() as u64;
-        Ok(Span { offset, length: bytes.len() })
+        Ok(Extent { offset, length: bytes.len() })
     }
 
-    fn read_piece(&self, pieces: &[Span], number: usize) -> io::Result<Option<Vec<u8>>> {
+    fn read_chunk(&self, pieces: &[Extent], number: usize) -> io::Result<Option<Vec<u8>>> {
         pieces.get(number).map(|&span| self.read(span)).transpose()
     }
 
-    fn read(&self, Span { offset, length }: Span) -> io::Result<Vec<u8>> {
+    fn read(&self, Extent { offset, length }: Extent) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length];
         self.file.read_exact_at(&mut bytes, offset).map(|()| bytes)
     }
@@ -232,14 +232,14 @@ impl Spool {
 
 /// Returns the buckets in an order that fills all groups at the same rate. Otherwise the cluster would migrate slots
 /// from its first groups to those that are still empty.
-pub(super) fn scattered_buckets() -> impl Iterator<Item = usize> {
-    const { assert!(BUCKETS.is_power_of_two()) };
-    (0..BUCKETS).map(|step| step.reverse_bits() >> (usize::BITS - BUCKETS.ilog2()))
+pub(super) fn interleaved_buckets() -> impl Iterator<Item = usize> {
+    const { assert!(BUCKET_COUNT.is_power_of_two()) };
+    (0..BUCKET_COUNT).map(|step| step.reverse_bits() >> (usize::BITS - BUCKET_COUNT.ilog2()))
 }
 
 fn with_tmpdir_hint<T>(result: io::Result<T>) -> Result<T, Failure> {
     result.map_err(|error| {
-        Failure::failed(format!(
+        Failure::general(format!(
             "cannot unpack the backup in {}: {error}; set TMPDIR to a directory with more room",
             std::env::temp_dir().display()
         ))

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use sunstar_backup::{
-    Backup, BackupError, BackupIo, Identity, Progress, Replica, Request, Response, RestorePoint,
+    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response, RestorePoint,
     Verifier,
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
@@ -11,41 +11,47 @@ use sunstar_cli::failure::Failure;
 use sunstar_wire::map::ClusterView;
 
 use super::links::LinkPool;
-use super::progress::{Ticker, now, sleep_until, wall_time};
+use super::progress::{Printer, now, sleep_until, wall_time};
 use super::rate::Rate;
 use super::retrying::FailedAttempt;
 use super::spool::Spool;
 
 struct Spooler {
     links: LinkPool,
-    chain: Verifier,
+    verifier: Verifier,
     spool: Spool,
-    rate: Rate,
-    /// When data was last received.
-    progress_at: Instant,
-    ticker: Ticker,
+    rate_limit: Rate,
+    last_progress_at: Instant,
+    progress: Printer,
 }
 
 /// Spools a consistent snapshot of the cluster, retrying until `timeout` has passed without progress.
 pub(super) fn spool_from_cluster(
     mut links: LinkPool,
-    rate: Rate,
+    rate_limit: Rate,
     timeout: Duration,
 ) -> Result<(Spool, RestorePoint), Failure> {
     let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
-    let (chain, spool) = (Verifier::default(), Spool::new()?);
-    let mut host = Spooler { links, chain, spool, rate, progress_at: now(), ticker: Ticker::new() };
-    let identity = Identity { backup: fastrand::u64(..), cluster };
-    let mut backup = Backup::create(&mut host, identity).map_err(Failure::failed)?;
-    let cut = host.snapshot(&mut backup, timeout);
-    // Clean up even on failure, or each group would hold one of its at most four snapshots for two more minutes.
+    let (verifier, spool) = (Verifier::default(), Spool::new()?);
+    let mut host = Spooler {
+        links,
+        verifier,
+        spool,
+        rate_limit,
+        last_progress_at: now(),
+        progress: Printer::new(),
+    };
+    let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
+    let mut backup = Backup::create(&mut host, identity).map_err(Failure::general)?;
+    let cut = host.take_snapshot(&mut backup, timeout);
+    // Release the snapshots even on failure. A group has at most four, and would keep this one for two minutes.
     backup.finish(&mut host);
     host.spool.commit();
     Ok((host.spool, cut?))
 }
 
 impl Spooler {
-    fn snapshot(
+    fn take_snapshot(
         &mut self,
         backup: &mut Backup,
         timeout: Duration,
@@ -56,8 +62,8 @@ impl Spooler {
                 Ok(cut) => return Ok(cut),
                 Err(error) => error,
             };
-            let attempt = FailedAttempt { error, started_at, progress_at: self.progress_at };
-            attempt.back_off(timeout, &mut self.links, &mut self.ticker)?;
+            let attempt = FailedAttempt { error, started_at, received_at: self.last_progress_at };
+            attempt.back_off(timeout, &mut self.links, &mut self.progress)?;
         }
     }
 }
@@ -72,11 +78,11 @@ impl BackupIo for Spooler {
     }
 
     fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
-        self.links.exchange(questions)
+        self.links.request_all(questions)
     }
 
     fn exchange_bytes_max(&self) -> usize {
-        self.rate.exchange_bytes_max()
+        self.rate_limit.exchange_bytes_max()
     }
 
     fn repeat(&mut self, questions: &[(Replica, Request)], limit: Micros) {
@@ -84,16 +90,16 @@ impl BackupIo for Spooler {
     }
 
     fn store(&mut self, _: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
-        let part = self.chain.read(&bytes).map_err(|it| BackupError::Fatal(it.to_string()))?;
+        let part = self.verifier.read(&bytes).map_err(|it| BackupError::Fatal(it.to_string()))?;
         let pushed = part.chunks.iter().try_for_each(|&(slot, piece)| self.spool.push(slot, piece));
         pushed.map_err(|failure| BackupError::Fatal(failure.text))
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
-        sleep_until(self.progress_at + self.rate.min_duration(progress));
-        self.progress_at = now();
+        sleep_until(self.last_progress_at + self.rate_limit.min_duration(progress));
+        self.last_progress_at = now();
         let done = usize::from(SLOT_COUNT) - progress.slots_left;
-        self.ticker.tick(|| format!("copying: {done} of {SLOT_COUNT} slots"));
+        self.progress.print_if_due(|| format!("copying: {done} of {SLOT_COUNT} slots"));
         Ok(())
     }
 }

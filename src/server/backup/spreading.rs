@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use sunstar_admin::{GroupPlacement, GroupReason, PlacementOperation, PlacementView};
+use sunstar_admin::{GroupError, GroupPlacement, PlacementOperation, PlacementView};
 use sunstar_cli::failure::Failure;
 use sunstar_placement::Layout;
 use sunstar_remote::asking::PollTimer;
@@ -18,7 +18,7 @@ use super::progress::log;
 /// The node memory utilization above which slots are spread up front, so that none migrates mid-restore.
 const SPREAD_AT_UTILIZATION: u64 = FULL_UTILIZATION / 4 * 3;
 
-/// The memory utilization above which slots are placed by size. It is high, as manual placement ends rebalancing.
+/// The memory utilization above which a restore places slots by size. High, as that ends automatic rebalancing.
 const PLACE_BY_SIZE_THRESHOLD: u64 = FULL_UTILIZATION / 100 * 97;
 
 /// The minimum drop in peak utilization that justifies moving slots when the backup already fits.
@@ -66,7 +66,7 @@ fn rebalance(view: &PlacementView, capacity: &Capacity<'_>, share_max: u64) -> O
     let (present, rooms) = (allotment::current_owners(view), capacity.node_capacities());
     let peak = |owners: &[Owner]| allotment::peak_usage(owners, capacity.slot_bytes, &rooms);
     let before = Some(peak(&present)).filter(|&it| it > share_max)?;
-    let even = allotment::balance(&present, capacity.slot_bytes, &rooms)?;
+    let even = allotment::balance_slots(&present, capacity.slot_bytes, &rooms)?;
     let gains =
         peak(&even).saturating_add(UTILIZATION_GAIN_MIN) <= before || !capacity.fits(&present);
     (gains && capacity.fits(&even)).then_some(even)
@@ -99,7 +99,7 @@ fn change_placement(
 ) -> Result<PlacementView, Failure> {
     for operation in operations {
         match master.request(&operation) {
-            Err(why) if !why.has_reason(GroupReason::NoChange) => {
+            Err(why) if !why.has_reason(GroupError::NoChange) => {
                 log(&format!("warning: the slots cannot be moved: {}", why.text()));
                 break;
             }

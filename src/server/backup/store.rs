@@ -30,7 +30,6 @@ pub(super) struct Listing {
     pub(super) expected_parts: u64,
     /// The number of parts found. If it is less than `expected_parts`, some are missing.
     pub(super) found_parts: u64,
-    /// The total size of the backup's files, in bytes.
     pub(super) bytes: u64,
     /// The scheduled backups stored below this location.
     pub(super) backups: Vec<BackupName>,
@@ -57,7 +56,7 @@ pub(super) struct Store {
     retries: RetryPolicy,
     /// Whether a restore point has been written. If so, directory errors are retried too, as a share may be remounted.
     pub(super) has_restore_point: bool,
-    /// The number of directly preceding backup files whose uploads may still be in flight.
+    /// How many backup files just before the one being written may still be uploading.
     pub(super) pending_parts: u64,
 }
 
@@ -110,7 +109,7 @@ impl Store {
                     ))),
                 },
             );
-            deleted.map_err(|error| Failure::failed(error.cause))?;
+            deleted.map_err(|error| Failure::general(error.cause))?;
         }
         Ok(())
     }
@@ -123,14 +122,14 @@ impl Store {
     ) -> Result<T, Failure> {
         let (name, own) = (location.to_owned(), retries.clone());
         let opened = retries.run(&format!("open {location}"), move || Ok(open(&name, own.clone())));
-        opened.map_err(|error| Failure::failed(format!("{}; {RETRY_HINT}", error.cause)))?
+        opened.map_err(|error| Failure::general(format!("{}; {RETRY_HINT}", error.cause)))?
     }
 
     fn open_existing(location: &str, retries: RetryPolicy) -> Result<Self, Failure> {
         let (objects, prefix) = open_object_store(location)
             .map_err(|cause| Failure::usage(format!("{location}: {cause}")))?;
         let runtime =
-            Builder::new_current_thread().enable_all().build().map_err(Failure::failed)?;
+            Builder::new_current_thread().enable_all().build().map_err(Failure::general)?;
         Ok(Self {
             location: location.trim_end_matches('/').to_owned(),
             objects: objects.into(),
@@ -147,8 +146,8 @@ impl Store {
         use std::os::unix::fs::DirBuilderExt;
         if let Some(directory) = directory_of(location) {
             let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
-            made.and_then(|()| directory::sync(&directory.join("..")))
-                .map_err(|error| Failure::failed(format!("cannot create {location}: {error}")))?;
+            made.and_then(|()| directory::sync_directory(&directory.join("..")))
+                .map_err(|error| Failure::general(format!("cannot create {location}: {error}")))?;
         }
         Self::open_existing(location, retries)
     }
@@ -181,7 +180,7 @@ impl Store {
             } else {
                 "check the location and the credentials"
             };
-            Failure::failed(format!("{}; {remedy}", error.cause))
+            Failure::general(format!("{}; {remedy}", error.cause))
         })
     }
 
@@ -247,7 +246,7 @@ impl Store {
             |error: &dyn Display| format!("cannot write {}: {error}", self.full_path(number));
         if let Some(directory) = &self.directory {
             let bytes = payload.iter().next().expect("it is made of one piece");
-            // Check again afterwards, because a share may be unmounted between the first check and the write.
+            // Check the earlier files after the write too, because a network share may be unmounted in between.
             let added = check_earlier_parts(directory, number - self.pending_parts)
                 .and_then(|()| directory::create_file(directory, &file_name(number), bytes))
                 .and_then(|()| check_earlier_parts(directory, number - self.pending_parts));
@@ -277,7 +276,7 @@ impl Store {
         format!("{self}/{}", file_name(number))
     }
 
-    /// Reads a backup file. Just after a write (`is_added`), absence is transient: an earlier S3 upload may be in flight.
+    /// Reads a backup file. If it was just written (`is_added`), "not found" is transient: an upload may be in flight.
     fn get(&self, number: u64, is_added: bool) -> Result<Vec<u8>, StoreError> {
         let name = self.full_path(number);
         let failed = |error| {
@@ -329,8 +328,8 @@ fn delete_step<T: Default + Send + 'static>(
 ) -> Result<T, Failure> {
     let action = format!("delete {}", path.display());
     let done = retries.run(&action, move || Ok(directory::default_if_absent(step(&path))));
-    done.map_err(|error| Failure::failed(error.cause))?
-        .map_err(|error| Failure::failed(format!("cannot {action}: {error}")))
+    done.map_err(|error| Failure::general(error.cause))?
+        .map_err(|error| Failure::general(format!("cannot {action}: {error}")))
 }
 
 /// Fails unless backup files 0 and `number - 1` exist. An unmounted network share leaves an empty directory, in which
@@ -370,7 +369,7 @@ fn open_object_store(location: &str) -> Result<StoreAndPrefix, Box<dyn Error>> {
     };
     // Installing fails only if a crypto provider is already installed.
     let _ = Arc::unwrap_or_clone(sunstar_tls::provider()).install_default();
-    Ok(object_store::parse_url_opts(&url, variables::read(prefix)?)?)
+    Ok(object_store::parse_url_opts(&url, variables::read_env_vars(prefix)?)?)
 }
 
 #[cfg(test)]
@@ -424,7 +423,7 @@ mod tests {
         let objects = Arc::new(ThrottledStore::new(object_store::memory::InMemory::new(), config));
         let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::ZERO)).unwrap();
         let store = Store { objects, directory: None, ..opened };
-        // Deleting 35 parts takes longer than the three-second grace period of a single request.
+        // Deleting 35 parts takes longer than the three-second minimum timeout of a single request.
         (0..35).for_each(|number| store.put(number, b"part".into()).unwrap());
         store.delete_objects().unwrap();
         assert_eq!(store.list().unwrap().expected_parts, 0);

@@ -10,7 +10,6 @@ use sunstar_cli::is_json;
 
 use super::progress::format_time;
 
-/// A command's result, as text and as JSON.
 pub(super) struct Summary {
     pub(super) text: String,
     pub(super) json: Value,
@@ -20,7 +19,7 @@ pub(super) fn describe(cut: &RestorePoint) -> String {
     format!("cut {} of {}", cut.number, format_time(cut.time))
 }
 
-pub(super) fn report(
+pub(super) fn print_result(
     matches: &ArgMatches,
     result: Result<Summary, Failure>,
 ) -> Result<ExitCode, Failure> {

@@ -10,7 +10,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use sunstar_admin::UsersAndSettings;
 use sunstar_backup::{
-    Backup, BackupError, BackupIo, Identity, Progress, Replica, Request, Response, RestorePoint,
+    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response, RestorePoint,
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
@@ -21,7 +21,7 @@ use sunstar_wire::map::ClusterView;
 use super::links::LinkPool;
 use super::noting::{BackgroundReporter, BackupReporter};
 use super::outage::RetryPolicy;
-use super::progress::{Ticker, format_size, format_time, log, now, sleep_until, wall_time};
+use super::progress::{Printer, format_size, format_time, log, now, sleep_until, wall_time};
 use super::rate::Rate;
 use super::retrying::FailedAttempt;
 use super::store::Store;
@@ -32,33 +32,32 @@ use super::{arguments, reading};
 /// The interval between restore points with `--follow`.
 const RESTORE_POINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The options for taking a backup.
 pub(super) struct Options {
-    pub(super) rate: Rate,
+    pub(super) rate_limit: Rate,
     /// How long to keep retrying without progress.
     pub(super) timeout: Duration,
     /// The users and settings to back up. Without settings, format 1 is written, which older releases can read.
-    pub(super) roster: UsersAndSettings,
+    pub(super) metadata: UsersAndSettings,
     /// Reports new restore points to the cluster. Present only for a continuous (`--follow`) backup.
     pub(super) reporter: Option<BackgroundReporter>,
 }
 
-/// Takes the backup for `sunstar ctl backup`.
 pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let (location, master) = (arguments::location(matches), MasterClient::from_args(matches));
+    let (location, master) =
+        (arguments::backup_location(matches), MasterClient::from_args(matches));
     let links = LinkPool::new(&master)?;
-    let roster = master.users_and_settings().unwrap_or_else(|why| {
+    let metadata = master.users_and_settings().unwrap_or_else(|why| {
         log(&format!("warning: the backup holds no users and settings: {}", why.text()));
         UsersAndSettings::default()
     });
     let (notes, follows) = (BackupReporter::new(master, location), matches.get_flag("follow"));
-    let timeout = if follows { Duration::MAX } else { arguments::timeout(matches) };
+    let timeout = if follows { Duration::MAX } else { arguments::timeout_from_args(matches) };
     check_location(location, timeout)?;
     let reporter = follows.then(|| notes.clone().spawn());
     let (cut, written) = back_up_to(
         links,
         location,
-        Options { rate: arguments::rate_limit(matches), timeout, roster, reporter },
+        Options { rate_limit: arguments::rate_limit(matches), timeout, metadata, reporter },
     )?;
     notes.report_restore_point(&cut, written, false);
     Ok(Summary {
@@ -82,7 +81,7 @@ fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
     if BackupName::parse(location).as_ref().is_some_and(is_numbered)
         || listing.expected_parts == 0 && listing.backups.iter().any(is_numbered)
     {
-        return Err(Failure::failed(format!(
+        return Err(Failure::general(format!(
             "{location} belongs to a schedule; choose a new location"
         )));
     }
@@ -100,13 +99,13 @@ fn back_up_to(
     let mut run =
         BackupRun { is_stopped: retries.is_stopped, ..BackupRun::new(uploads, links, &job) };
     let mut backup = run.open()?;
-    run.set_users_and_settings(&mut backup, job.roster);
+    run.set_users_and_settings(&mut backup, job.metadata);
     let cut = if let Some(mut follower) = job.reporter {
         let cut = run.run_continuously(&mut backup, &mut follower)?;
         follower.finish();
         cut
     } else {
-        let cut = run.add_point(&mut backup, job.timeout)?;
+        let cut = run.add_restore_point(&mut backup, job.timeout)?;
         backup.finish(&mut run);
         cut
     };
@@ -121,28 +120,26 @@ pub(super) fn back_up_to_sink(
 ) -> Result<(RestorePoint, u64), Failure> {
     let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
     let (mut run, identity) =
-        (BackupRun::new(sink, links, &job), Identity { backup: fastrand::u64(..), cluster });
-    let mut backup = Backup::create(&mut run, identity).map_err(Failure::failed)?;
-    run.set_users_and_settings(&mut backup, job.roster);
-    let cut = run.add_point(&mut backup, job.timeout);
+        (BackupRun::new(sink, links, &job), BackupIds { backup_id: fastrand::u64(..), cluster });
+    let mut backup = Backup::create(&mut run, identity).map_err(Failure::general)?;
+    run.set_users_and_settings(&mut backup, job.metadata);
+    let cut = run.add_restore_point(&mut backup, job.timeout);
     backup.finish(&mut run);
     Ok((cut?, run.written_bytes))
 }
 
-/// The state of one manual or scheduled backup in progress.
 struct BackupRun<S> {
     sink: S,
     links: LinkPool,
-    rate: Rate,
+    rate_limit: Rate,
     /// Whether backup files are written in format 2, which is compressed and holds the users and settings.
-    compresses: bool,
-    roster: UsersAndSettings,
+    is_compressed: bool,
+    users_and_settings: UsersAndSettings,
     /// Whether `--follow` is set, in which case a running restore is waited for instead of causing a failure.
     is_continuous: bool,
     written_bytes: u64,
-    /// When data was last received.
     last_progress_at: Instant,
-    ticker: Ticker,
+    progress: Printer,
     /// Set by `SIGINT` or `SIGTERM`.
     is_stopped: Arc<AtomicBool>,
 }
@@ -151,12 +148,12 @@ impl BackupRun<Uploads> {
     fn open(&mut self) -> Result<Backup, Failure> {
         let cluster = self.links.fetch_map().map_err(Failure::unreachable)?.cluster;
         let Some(chain) = reading::verify_for_resume(&self.sink.store)? else {
-            let identity = Identity { backup: fastrand::u64(..), cluster };
-            return Backup::create(self, identity).map_err(Failure::failed);
+            let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
+            return Backup::create(self, identity).map_err(Failure::general);
         };
         let (store, other) = (&self.sink.store, chain.identity().cluster);
         if other != cluster {
-            return Err(Failure::failed(format!(
+            return Err(Failure::general(format!(
                 "{store} holds a backup of cluster {:016x}, but this is {:016x}; choose a new location",
                 other.0, cluster.0
             )));
@@ -172,12 +169,12 @@ impl BackupRun<Uploads> {
         follower: &mut BackgroundReporter,
     ) -> Result<RestorePoint, Failure> {
         let (mut begun, mut written) = (now(), 0);
-        let mut cut = self.add_point(backup, Duration::MAX)?;
+        let mut cut = self.add_restore_point(backup, Duration::MAX)?;
         self.sink.store.has_restore_point = true;
         for signal in [SIGINT, SIGTERM] {
             flag::register_conditional_default(signal, self.is_stopped.clone())
                 .and_then(|_| flag::register(signal, self.is_stopped.clone()))
-                .map_err(Failure::failed)?;
+                .map_err(Failure::general)?;
         }
         loop {
             log(&format!("{}: {}", describe(&cut), format_size(self.written_bytes - written)));
@@ -186,7 +183,7 @@ impl BackupRun<Uploads> {
             }
             sleep_until(begun + RESTORE_POINT_INTERVAL);
             (begun, written) = (now(), self.written_bytes);
-            match self.add_point(backup, Duration::MAX) {
+            match self.add_restore_point(backup, Duration::MAX) {
                 Err(_) if self.check_signals().is_err() => return Ok(cut),
                 next => cut = next?,
             }
@@ -199,39 +196,39 @@ impl<S: Sink> BackupRun<S> {
         Self {
             sink,
             links,
-            rate: job.rate,
-            compresses: job.roster.settings.is_some(),
-            roster: UsersAndSettings::default(),
+            rate_limit: job.rate_limit,
+            is_compressed: job.metadata.settings.is_some(),
+            users_and_settings: UsersAndSettings::default(),
             is_continuous: job.reporter.is_some(),
             written_bytes: 0,
             last_progress_at: now(),
-            ticker: Ticker::new(),
+            progress: Printer::new(),
             is_stopped: Arc::default(),
         }
     }
 
     fn set_users_and_settings(&mut self, backup: &mut Backup, roster: UsersAndSettings) {
-        if roster.settings.is_some() && roster != self.roster {
+        if roster.settings.is_some() && roster != self.users_and_settings {
             backup.set_settings(&serde_json::to_vec(&roster).expect("plain data"));
-            (self.compresses, self.roster) = (true, roster);
+            (self.is_compressed, self.users_and_settings) = (true, roster);
         }
     }
 
     /// Adds a restore point, retrying until `timeout` has passed without progress.
-    fn add_point(
+    fn add_restore_point(
         &mut self,
         backup: &mut Backup,
         timeout: Duration,
     ) -> Result<RestorePoint, Failure> {
-        (self.last_progress_at, self.ticker) = (now(), Ticker::new());
+        (self.last_progress_at, self.progress) = (now(), Printer::new());
         loop {
             let started_at = now();
             let error = match self.check_signals().and_then(|()| backup.add_point(self)) {
                 Ok(cut) => return Ok(cut),
                 Err(error) => error,
             };
-            let attempt = FailedAttempt { error, started_at, progress_at: self.last_progress_at };
-            attempt.back_off(timeout, &mut self.links, &mut self.ticker)?;
+            let attempt = FailedAttempt { error, started_at, received_at: self.last_progress_at };
+            attempt.back_off(timeout, &mut self.links, &mut self.progress)?;
         }
     }
 
@@ -257,11 +254,11 @@ impl<S: Sink> BackupIo for BackupRun<S> {
     }
 
     fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
-        self.links.exchange(questions)
+        self.links.request_all(questions)
     }
 
     fn exchange_bytes_max(&self) -> usize {
-        self.rate.exchange_bytes_max()
+        self.rate_limit.exchange_bytes_max()
     }
 
     fn repeat(&mut self, questions: &[(Replica, Request)], limit: Micros) {
@@ -276,7 +273,7 @@ impl<S: Sink> BackupIo for BackupRun<S> {
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
         // A write error is fatal, because this backup file is already finalized and a retry could not replace it.
         self.written_bytes +=
-            self.sink.write(number, bytes, self.compresses).map_err(BackupError::Fatal)?;
+            self.sink.write(number, bytes, self.is_compressed).map_err(BackupError::Fatal)?;
         Ok(())
     }
 
@@ -286,11 +283,12 @@ impl<S: Sink> BackupIo for BackupRun<S> {
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
-        sleep_until(self.last_progress_at + self.rate.min_duration(progress));
+        sleep_until(self.last_progress_at + self.rate_limit.min_duration(progress));
         self.last_progress_at = now();
         let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written_bytes);
-        self.ticker
-            .tick(|| format!("copying: {done} of {SLOT_COUNT} slots, {}", format_size(written)));
+        self.progress.print_if_due(|| {
+            format!("copying: {done} of {SLOT_COUNT} slots, {}", format_size(written))
+        });
         self.check_signals()
     }
 }

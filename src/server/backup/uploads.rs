@@ -5,7 +5,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use sunstar_backup::pack;
+use sunstar_backup::compress_file;
 
 use super::progress::now;
 use super::store::Store;
@@ -24,7 +24,6 @@ pub(super) trait Sink {
     fn sync(&mut self) -> Result<u64, String>;
 }
 
-/// Whether backup files are uploaded sequentially or concurrently.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum UploadOrder {
     /// Uploads one part at a time, so that an interrupted backup has no gap and can be continued.
@@ -33,7 +32,6 @@ pub(super) enum UploadOrder {
     Concurrent,
 }
 
-/// The in-flight uploads of backup parts to one store.
 pub(super) struct Uploads {
     pub(super) store: Store,
     order: UploadOrder,
@@ -79,7 +77,7 @@ impl Sink for Uploads {
             self.last_upload_done.replace(newest).filter(|_| self.order == UploadOrder::Sequential);
         store.pending_parts = if previous.is_some() { 0 } else { self.in_flight.len() as u64 };
         let upload = move || {
-            let file = if packs { pack(&part) } else { part };
+            let file = if packs { compress_file(&part) } else { part };
             if previous.is_some_and(|it| it.recv().is_err()) {
                 return Err(format!("the part before {} was not stored", store.full_path(number)));
             }

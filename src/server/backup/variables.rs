@@ -25,16 +25,18 @@ const TOKEN_VARIABLES: [&str; 5] = [
 ];
 
 /// Returns the validated environment variables that start with `prefix`. Errors omit values, which may be secret.
-pub(super) fn read(prefix: &str) -> Result<Vec<(String, String)>, String> {
+pub(super) fn read_env_vars(prefix: &str) -> Result<Vec<(String, String)>, String> {
     let variables: Vec<_> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| name.starts_with(prefix))
         .collect();
-    check(variables.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect())?;
+    check_env_vars(
+        variables.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect(),
+    )?;
     Ok(variables)
 }
 
-fn check(mut variables: BTreeMap<&str, &str>) -> Result<(), String> {
+fn check_env_vars(mut variables: BTreeMap<&str, &str>) -> Result<(), String> {
     // `AWS_ENDPOINT_URL_S3` overrides the two generic endpoint variables.
     if variables.contains_key("AWS_ENDPOINT_URL_S3") {
         variables.retain(|name, _| !["AWS_ENDPOINT", "AWS_ENDPOINT_URL"].contains(name));
@@ -64,7 +66,7 @@ mod tests {
 
     #[test]
     fn malformed_values_are_rejected() {
-        let is_taken = |name, value| check([(name, value)].into()).is_ok();
+        let is_taken = |name, value| check_env_vars([(name, value)].into()).is_ok();
         for value in
             ["127.0.0.1:9", "store:9", "", "http://", "http:/a", "http://a:x", "http://a\n"]
         {
@@ -76,7 +78,7 @@ mod tests {
                 && is_taken("GOOGLE_SERVICE_ACCOUNT_KEY", "{\n}")
         );
         assert_eq!(
-            check([("AWS_ENDPOINT", ""), ("AWS_ENDPOINT_URL_S3", "http://a")].into()),
+            check_env_vars([("AWS_ENDPOINT", ""), ("AWS_ENDPOINT_URL_S3", "http://a")].into()),
             Ok(())
         );
     }

@@ -10,7 +10,7 @@ use super::Config;
 use super::layers::Layers;
 use super::machine::Machine;
 use super::membership::{InitialCluster, Membership};
-use super::sources::{add_environment, add_file, collect, config_flag, flags};
+use super::sources::{add_environment, add_file, collect, config_flag, setting_flags};
 
 pub(crate) fn command() -> Command {
     Command::new("config")
@@ -27,12 +27,12 @@ pub(crate) fn command() -> Command {
         .subcommand(
             Command::new("print")
                 .about("Print every effective setting as TOML, with its source")
-                .args(flags()),
+                .args(setting_flags()),
         )
 }
 
 /// Validates only the configuration file. This shell's environment variables cause at most warnings.
-pub(crate) fn check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+pub(crate) fn validate(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let named = matches.get_one::<String>("file").map(PathBuf::from);
     let path = named.or(file).ok_or_else(|| {
         Failure::usage("no file is named: write `sunstar config check FILE`, or --config FILE")
@@ -57,9 +57,9 @@ pub(crate) fn check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitC
     let node = config.settings.node.node;
     match config.membership {
         Membership::Initial(first) => {
-            let InitialCluster { nodes, identity_hash, groups, .. } = *first;
+            let InitialCluster { nodes, identity_hash, group_count, .. } = *first;
             // All initial nodes of one cluster print the same settings hash, so operators can compare them.
-            let (nodes, settings) = (nodes.len(), identity_hash.derived_id(groups).0);
+            let (nodes, settings) = (nodes.len(), identity_hash.derived_id(group_count).0);
             println!("{path}: valid; node {node} of {nodes}, cluster settings {settings:016x}");
         }
         Membership::Joining(joining) => {
@@ -69,7 +69,7 @@ pub(crate) fn check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-pub(crate) fn print(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+pub(crate) fn print_config(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let layers = collect(file, matches)?;
     let config = Config::from_layers(&layers, &Machine::detect())?;
     print!("{}", config.to_toml(&layers));

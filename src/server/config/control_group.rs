@@ -8,16 +8,13 @@
 //!
 //! Source: cgroups(7), the kernel's `admin-guide/cgroup-v2` and `cgroup-v1`.
 
-/// The resource limits that cgroups impose on a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CgroupLimits {
-    /// Bytes of memory, if there is a limit.
-    pub(crate) memory: Option<u64>,
+    pub(crate) memory_bytes: Option<u64>,
     /// The CPU quota in thousandths of a CPU, if there is one.
     pub(crate) millicpus: Option<u64>,
 }
 
-/// A mounted cgroup hierarchy.
 struct Hierarchy<'a> {
     /// The cgroup v1 controllers. Empty for v2, whose single hierarchy has all controllers.
     controllers: Vec<&'a str>,
@@ -37,9 +34,9 @@ impl CgroupLimits {
             for directory in hierarchy.directories(group) {
                 let text = |file: &str| read(&format!("{directory}/{file}"));
                 let level = if hierarchy.controllers.is_empty() {
-                    Self { memory: memory_limit_v2(&text), millicpus: cpu_quota_v2(&text) }
+                    Self { memory_bytes: memory_limit_v2(&text), millicpus: cpu_quota_v2(&text) }
                 } else {
-                    Self { memory: memory_limit_v1(&text), millicpus: cpu_quota_v1(&text) }
+                    Self { memory_bytes: memory_limit_v1(&text), millicpus: cpu_quota_v1(&text) }
                 };
                 allowance.tighten(level);
             }
@@ -49,7 +46,7 @@ impl CgroupLimits {
 
     fn tighten(&mut self, other: Self) {
         let least = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
-        self.memory = least(self.memory, other.memory);
+        self.memory_bytes = least(self.memory_bytes, other.memory_bytes);
         self.millicpus = least(self.millicpus, other.millicpus);
     }
 }
@@ -154,7 +151,7 @@ mod tests {
             ("/sys/fs/cgroup/kubepods.slice/memory.max", "8589934592\n"),
             ("/sys/fs/cgroup/kubepods.slice/cpu.max", "400000 100000\n"),
         ]);
-        assert_eq!(allowance, CgroupLimits { memory: Some(2 << 30), millicpus: Some(1_500) });
+        assert_eq!(allowance, CgroupLimits { memory_bytes: Some(2 << 30), millicpus: Some(1_500) });
     }
 
     #[test]
@@ -166,9 +163,9 @@ mod tests {
             ("/sys/fs/cgroup/memory.high", "536870912\n"),
             ("/sys/fs/cgroup/cpu.max", "200000 100000\n"),
         ];
-        let expected = CgroupLimits { memory: Some(512 << 20), millicpus: Some(2_000) };
+        let expected = CgroupLimits { memory_bytes: Some(512 << 20), millicpus: Some(2_000) };
         assert_eq!(limits_from_files(&files), expected);
-        // The process entered the container's cgroup namespace from outside.
+        // Second case: a process that joined the container's cgroup namespace from outside sees a `/..` path.
         let mut files = files;
         files[0].1 = "0::/../../system.slice\n";
         assert_eq!(limits_from_files(&files), expected);
@@ -194,7 +191,7 @@ mod tests {
             ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_quota_us", "-1\n"),
             ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_period_us", "100000\n"),
         ]);
-        assert_eq!(allowance, CgroupLimits { memory: Some(256 << 20), millicpus: Some(500) });
+        assert_eq!(allowance, CgroupLimits { memory_bytes: Some(256 << 20), millicpus: Some(500) });
     }
 
     #[test]

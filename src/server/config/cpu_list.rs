@@ -8,7 +8,7 @@ use crate::base::runs;
 /// Parses a list such as `0-3,8` into ascending CPU numbers without duplicates.
 ///
 /// # Errors
-/// A text that says what was expected.
+/// If `text` is malformed. The message describes the expected format.
 pub(crate) fn parse(text: &str) -> Result<Vec<usize>, String> {
     let mut cpus = Vec::new();
     for part in text.split(',') {

@@ -14,18 +14,13 @@ use super::settings::{SETTINGS, Setting, setting_index};
 use super::synonyms::find_setting;
 use super::types::TomlType;
 
-/// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The built-in default.
     Default,
     /// The value was recorded in the given data directory at the node's first start.
     FirstStart(PathBuf),
-    /// The configuration file.
     File(PathBuf),
-    /// The value came from the named environment variable.
     Environment(String),
-    /// The value came from the named command-line flag.
     Flag(&'static str),
 }
 
@@ -41,12 +36,10 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A setting's unparsed value and its origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RawValue {
     /// The value in command-line syntax.
     pub(crate) text: String,
-    /// The layer that supplied the value.
     pub(crate) origin: Origin,
 }
 
@@ -59,41 +52,30 @@ pub(crate) struct Layers {
     file_values: Vec<Option<String>>,
 }
 
-/// An invalid or unreadable configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConfigError {
     /// The file cannot be read.
     #[error("configuration file {path}: {cause}: name a readable file with --config")]
-    Unreadable {
-        /// The path of the configuration file.
-        path: PathBuf,
-        /// The operating system's error message.
-        cause: String,
-    },
+    Unreadable { path: PathBuf, cause: String },
     /// The file is not TOML.
     #[error("configuration file {path} is not valid TOML:\n{cause}")]
     Syntax {
-        /// The path of the configuration file.
         path: PathBuf,
         /// The TOML parser's message, with line and column.
         cause: String,
     },
-    /// The configuration file has an unknown key.
     #[error("configuration file {path}: unknown key `{key}`{hint}")]
     UnknownKey {
-        /// The path of the configuration file.
         path: PathBuf,
         /// The unknown key, as `section.key`.
         key: String,
         /// Suggests the closest known key, or the command that lists all keys.
         hint: String,
     },
-    /// A setting has an invalid value.
     #[error("{setting} = `{text}` ({origin}): {cause}")]
     InvalidValue {
         /// The setting's name, as `section.key`.
         setting: String,
-        /// The rejected value.
         text: String,
         /// The flag, variable or file that supplied the value.
         origin: String,
@@ -201,7 +183,7 @@ impl Layers {
     }
 
     /// Returns the explicitly set settings whose values differ in `newer`.
-    pub(crate) fn changes(&self, newer: &Self) -> impl Iterator<Item = &'static Setting> {
+    pub(crate) fn changed_settings(&self, newer: &Self) -> impl Iterator<Item = &'static Setting> {
         SETTINGS.iter().filter(move |&&Setting { name, .. }| {
             (self.is_set(name) || newer.is_set(name)) && self.get(name).text != newer.get(name).text
         })
@@ -291,7 +273,6 @@ fn is_container_service_var(rest: &str, text: &str) -> bool {
     }
 }
 
-/// Formats a setting's value as TOML.
 pub(crate) fn toml_text(kind: TomlType, text: &str) -> String {
     match kind {
         TomlType::Integer | TomlType::Boolean => text.to_owned(),
@@ -312,7 +293,7 @@ mod tests {
         layers.add_file(Path::new("x.toml"), text).map(|()| layers)
     }
 
-    fn setting(name: &str) -> &'static Setting {
+    fn setting_by_name(name: &str) -> &'static Setting {
         &SETTINGS[setting_index(name).expect("known")]
     }
 
@@ -325,7 +306,7 @@ mod tests {
         let variable = ("SUNSTAR_NODE_ID".to_owned(), "n3".to_owned());
         assert!(layers.add_environment([variable].into_iter()).is_empty());
         assert_eq!(layers.get("node.id").text, "n3");
-        layers.add_flag(setting("node.id"), "n4");
+        layers.add_flag(setting_by_name("node.id"), "n4");
         let given = layers.get("node.id");
         assert_eq!((given.text.as_str(), given.origin), ("n4", Origin::Flag("node-id")));
         assert_eq!(layers.get("reactor.smp").origin.to_string(), "file x.toml");
@@ -353,7 +334,7 @@ mod tests {
         let mut new = layers_from_file("reactor.smp = 3\nlogging.level = 'info'\nnode.id = 'n2'")
             .expect("valid");
         new.add_first_start(Path::new("data"), 3);
-        let changes: Vec<&str> = old.changes(&new).map(|setting| setting.name).collect();
+        let changes: Vec<&str> = old.changed_settings(&new).map(|setting| setting.name).collect();
         assert_eq!(changes, ["reactor.smp", "reactor.memory"]);
     }
 

@@ -23,7 +23,7 @@ pub(crate) fn parse_filter(text: &str) -> Result<EnvFilter, String> {
             ));
         }
     }
-    // Filters use the paths that `sunstar` re-exports, but events are tagged with the name of their own crate.
+    // Rewrite `sunstar::io` to `sunstar_io` and so on, because log events carry the name of their own crate.
     let text = ["client", "io", "peering", "reactor", "resp"]
         .iter()
         .fold(text.to_owned(), |text, name| {

@@ -13,9 +13,9 @@ pub(crate) struct Machine {
     /// The CPUs the process may run on, ascending.
     pub(crate) cpus: Vec<usize>,
     /// The cgroup CPU quota in whole CPUs (at least 1), if it is less than the number of allowed CPUs.
-    pub(crate) quota: Option<usize>,
+    pub(crate) cpu_quota: Option<usize>,
     /// Bytes of memory: the machine's, or what its control groups allow if that is less.
-    pub(crate) memory: u64,
+    pub(crate) memory_bytes: u64,
 }
 
 impl Machine {
@@ -30,8 +30,7 @@ impl Machine {
         Self::with_limits(allowed_cpus(), physical, allowance)
     }
 
-    /// Checks that this process may run on all of `cpus`.
-    pub(crate) fn check_allowed(&self, cpus: &[usize]) -> Result<(), String> {
+    pub(crate) fn check_cpus_allowed(&self, cpus: &[usize]) -> Result<(), String> {
         let Some(cpu) = cpus.iter().find(|cpu| !self.cpus.contains(cpu)) else { return Ok(()) };
         let allowed = cpu_list::format(&self.cpus);
         Err(format!("CPU {cpu} is not allowed to this process: it may use {allowed}"))
@@ -57,8 +56,12 @@ impl Machine {
     fn with_limits(cpus: Vec<usize>, physical: u64, allowance: CgroupLimits) -> Self {
         // Round down, because a core on a fractional CPU quota would be throttled in the middle of its event loop.
         let whole = allowance.millicpus.and_then(|cpus| usize::try_from(cpus / 1_000).ok());
-        let quota = whole.map(|whole| whole.max(1)).filter(|&whole| whole < cpus.len());
-        Self { quota, memory: allowance.memory.map_or(physical, |it| it.min(physical)), cpus }
+        let cpu_quota = whole.map(|whole| whole.max(1)).filter(|&whole| whole < cpus.len());
+        Self {
+            cpu_quota,
+            memory_bytes: allowance.memory_bytes.map_or(physical, |it| it.min(physical)),
+            cpus,
+        }
     }
 }
 
@@ -82,7 +85,7 @@ mod tests {
     #[test]
     fn detection_finds_cpus_and_memory() {
         let machine = Machine::detect();
-        assert!(!machine.cpus.is_empty() && machine.memory > 1 << 20, "{machine:?}");
+        assert!(!machine.cpus.is_empty() && machine.memory_bytes > 1 << 20, "{machine:?}");
     }
 
     #[test]
@@ -94,15 +97,15 @@ mod tests {
     #[test]
     fn cgroup_limits_reduce_cpus_and_memory() {
         let machine = |millicpus, memory| {
-            let allowance = CgroupLimits { millicpus: Some(millicpus), memory: Some(memory) };
+            let allowance = CgroupLimits { millicpus: Some(millicpus), memory_bytes: Some(memory) };
             Machine::with_limits((0..8).collect(), 1 << 34, allowance)
         };
         for (millicpus, quota) in
             [(500, Some(1)), (1_500, Some(1)), (7_999, Some(7)), (8_000, None), (64_000, None)]
         {
-            assert_eq!(machine(millicpus, 1).quota, quota, "{millicpus}");
+            assert_eq!(machine(millicpus, 1).cpu_quota, quota, "{millicpus}");
         }
-        assert_eq!(machine(1, 1 << 30).memory, 1 << 30);
-        assert_eq!(machine(1, 1 << 40).memory, 1 << 34);
+        assert_eq!(machine(1, 1 << 30).memory_bytes, 1 << 30);
+        assert_eq!(machine(1, 1 << 40).memory_bytes, 1 << 34);
     }
 }

@@ -10,9 +10,7 @@ use crate::placement::{GROUPS_MAX, NodeInfo, REPLICAS, ShardMap};
 /// How a node became a member of its cluster.
 #[derive(Clone, Debug)]
 pub(crate) enum Membership {
-    /// The node is one of the cluster's initial nodes.
     Initial(Box<InitialCluster>),
-    /// The node joins an existing cluster.
     Joining(JoinConfig),
 }
 
@@ -25,22 +23,18 @@ pub(crate) struct InitialCluster {
     pub(crate) identity_hash: Founders,
     /// The lane counts with which the cluster may have been created.
     pub(crate) lane_counts: InitialLaneCounts,
-    /// The initial number of Raft groups.
-    pub(crate) groups: u32,
-    /// Whether `groups` was derived from this machine's CPU count instead of being configured.
+    pub(crate) group_count: u32,
+    /// Whether the group count was derived from this machine's CPU count instead of being configured.
     pub(crate) groups_from_cpu_count: bool,
-    /// The initial shard map.
     pub(crate) shard_map: ShardMap,
 }
 
-/// The configuration for joining an existing cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct JoinConfig {
     /// The admin address of a node that is already in the cluster.
     pub(crate) seed_address: String,
     /// This node's ID and advertised addresses.
     pub(crate) node: NodeInfo,
-    /// This node's availability zone, if configured.
     pub(crate) zone: Option<String>,
 }
 
@@ -52,7 +46,7 @@ impl Membership {
             client_address: settings.node.client_addr.to_string(),
             peer_address: settings.node.peer_addr.to_string(),
         };
-        let Some(seed_address) = settings.join.clone() else {
+        let Some(seed_address) = settings.join_address.clone() else {
             let first = initial_cluster(here, settings, layers)?;
             check_replicas(settings, first.shard_map.nodes.len(), layers)?;
             let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
@@ -60,12 +54,12 @@ impl Membership {
             settings.node.auto_placement &=
                 first.groups_from_cpu_count || layers.is_set("cluster.auto_placement");
             settings.node.auto_balance = settings.node.auto_placement || with_zones;
-            settings.groups = Some(first.groups);
+            settings.group_count = Some(first.group_count);
             return Ok(Self::Initial(Box::new(first)));
         };
         let node = joining_node(here, settings, layers)?;
-        settings.groups = None;
-        settings.join_as = Some((node.peer_address.clone(), node.client_address.clone()));
+        settings.group_count = None;
+        settings.join_advertised = Some((node.peer_address.clone(), node.client_address.clone()));
         let zone = Some(settings.node.zone.clone()).filter(|zone| !zone.is_empty());
         Ok(Self::Joining(JoinConfig { seed_address, node, zone }))
     }
@@ -91,7 +85,7 @@ fn initial_cluster(
     settings: &Settings,
     layers: &Layers,
 ) -> Result<InitialCluster, ConfigError> {
-    if settings.join_as.is_some() {
+    if settings.join_advertised.is_some() {
         let cause = "it says how a node that joins is reached: add --join, or drop it";
         return Err(layers.error("cluster.join_as", cause));
     }
@@ -117,10 +111,10 @@ fn initial_cluster(
         .iter()
         .map(|node| (node.id, if is_alone { "" } else { node.peer_address.as_str() }))
         .collect();
-    let lane_counts = InitialLaneCounts::new(&settings.cluster_name, &named, settings.lanes);
+    let lane_counts = InitialLaneCounts::new(&settings.cluster_name, &named, settings.lane_count);
     let (count, identity_hash) = resolve_lanes(&lane_counts, nodes.len(), settings)
         .map_err(|cause| layers.error("cluster.lanes", &cause))?;
-    let groups = settings.groups.unwrap_or(cores);
+    let groups = settings.group_count.unwrap_or(cores);
     let shard_map = ShardMap::initial(nodes.clone(), groups)
         .map_err(|error| layers.error("cluster.groups", &error.to_string()))?;
     let shard_map = shard_map.with_lanes(count).map_err(|_| {
@@ -130,12 +124,12 @@ fn initial_cluster(
         );
         layers.error("cluster.lanes", &cause)
     })?;
-    let groups_from_cpu_count = settings.groups.is_none();
+    let groups_from_cpu_count = settings.group_count.is_none();
     Ok(InitialCluster {
         nodes,
         identity_hash,
         lane_counts,
-        groups,
+        group_count: groups,
         groups_from_cpu_count,
         shard_map,
     })
@@ -215,12 +209,12 @@ fn joining_node(
                      `sunstar ctl join` adds more";
         return Err(layers.error("cluster.groups", cause));
     }
-    if settings.lanes.is_some() {
+    if settings.lane_count.is_some() {
         let cause = "the cluster that is joined (--join) has its groups already: drop this; \
                      `sunstar ctl join --lanes` adds groups with several leaders";
         return Err(layers.error("cluster.lanes", cause));
     }
-    if let Some((peer_address, client_address)) = settings.join_as.clone() {
+    if let Some((peer_address, client_address)) = settings.join_advertised.clone() {
         return Ok(NodeInfo { client_address, peer_address, ..here });
     }
     let (client, peer) = ("network.client_addr", "network.peer_addr");

@@ -36,7 +36,7 @@ use self::settings::{SETTINGS, Settings};
 use crate::base::ClusterId;
 use crate::client::Access;
 use crate::io::{
-    Founding, NodeConfig, RespAddress, RespConfig, Security, StoredMap, read_identity,
+    FoundingConfig, NodeConfig, RespAddress, RespConfig, Security, StoredMap, read_identity,
 };
 use crate::placement::ShardMap;
 use crate::tls::NodeTls;
@@ -51,11 +51,10 @@ pub(crate) struct Config {
     pub(crate) membership: Membership,
 }
 
-/// The cluster that a node belongs to.
 pub(crate) struct ClusterInfo {
     pub(crate) cluster: ClusterId,
     /// The number of groups at the cluster's first start, or 0 if this node joined later.
-    pub(crate) groups: u32,
+    pub(crate) group_count: u32,
     pub(crate) shard_map: ShardMap,
 }
 
@@ -73,8 +72,8 @@ impl Config {
         resources::fit_to_machine(&mut settings.node, layers, machine)?;
         let membership = Membership::resolve(&mut settings, layers)?;
         check_raft_times(&settings.node, layers)?;
-        ports::check(&settings, &membership, layers)?;
-        security::check(&settings, layers)?;
+        ports::check_addresses(&settings, &membership, layers)?;
+        security::check_settings(&settings, layers)?;
         Ok(Self { settings, membership })
     }
 
@@ -102,7 +101,7 @@ impl Config {
     /// Loads and validates the certificates and password. Also returns the credentials with which this node contacts
     /// other nodes before it starts.
     pub(crate) fn load_security(&self) -> Result<(Security, Access), String> {
-        security::load(&self.settings, &self.membership)
+        security::load_security(&self.settings, &self.membership)
     }
 
     /// Loads and validates the TLS certificates, without reading the password.
@@ -115,26 +114,26 @@ impl Config {
         let data_dir = &self.settings.node.data_dir;
         self.node_config_for(match &self.membership {
             Membership::Initial(first) => {
-                let InitialCluster { identity_hash, groups, shard_map, .. } = *first.clone();
+                let InitialCluster { identity_hash, group_count, shard_map, .. } = *first.clone();
                 // The `io` crate later rejects another cluster's data directory, and finds the cluster ID for an empty one.
                 let fits = |found: &Superblock| identity_hash.groups_of(found.cluster).is_some();
-                let (cluster, groups) = match read_identity(data_dir).filter(fits) {
+                let (cluster, group_count) = match read_identity(data_dir).filter(fits) {
                     Some(found) => {
-                        (found.cluster, if found.initial_groups == 0 { 0 } else { groups })
+                        (found.cluster, if found.initial_groups == 0 { 0 } else { group_count })
                     }
-                    None => (identity_hash.derived_id(groups), groups),
+                    None => (identity_hash.derived_id(group_count), group_count),
                 };
-                ClusterInfo { cluster, groups, shard_map }
+                ClusterInfo { cluster, group_count, shard_map }
             }
             Membership::Joining(_) => {
-                let kept = StoredMap::read(data_dir).map_err(Failure::failed)?;
+                let kept = StoredMap::read(data_dir).map_err(Failure::general)?;
                 let StoredMap { cluster, map } = kept.ok_or_else(|| {
                     let directory = data_dir.display();
-                    Failure::failed(format!(
+                    Failure::general(format!(
                         "`{directory}` holds no shard map: the node never joined"
                     ))
                 })?;
-                ClusterInfo { cluster, groups: 0, shard_map: map }
+                ClusterInfo { cluster, group_count: 0, shard_map: map }
             }
         })
     }
@@ -142,11 +141,11 @@ impl Config {
     /// Builds the `NodeConfig` for the `io` crate, as a member of the given cluster.
     pub(crate) fn node_config_for(
         &self,
-        ClusterInfo { cluster, groups, shard_map }: ClusterInfo,
+        ClusterInfo { cluster, group_count, shard_map }: ClusterInfo,
     ) -> Result<NodeConfig, Failure> {
         let Settings {
             node,
-            resp,
+            resp_config: resp,
             resp_addr,
             resp_plain_addr,
             resp_advertised,
@@ -183,9 +182,9 @@ impl Config {
             Membership::Initial(first) => Some(first),
             Membership::Joining(_) => None,
         };
-        let founding = first.map(|first| Founding {
+        let founding = first.map(|first| FoundingConfig {
             founders: first.identity_hash,
-            groups: (!first.groups_from_cpu_count).then_some(first.groups),
+            groups: (!first.groups_from_cpu_count).then_some(first.group_count),
             state: self.settings.initial_state,
         });
         let initial_lanes = first.map(|first| first.lane_counts.clone()).unwrap_or_default();
@@ -195,7 +194,7 @@ impl Config {
             initial_lanes,
             data_dir,
             shard_map,
-            initial_groups: groups,
+            initial_groups: group_count,
             resp,
             ..node.clone()
         })

@@ -9,7 +9,7 @@ use super::settings::Settings;
 use crate::io::NodeConfig;
 use crate::placement::NodeInfo;
 
-pub(super) fn check(
+pub(super) fn check_addresses(
     settings: &Settings,
     membership: &Membership,
     layers: &Layers,
@@ -30,12 +30,11 @@ pub(super) fn check(
     }
     check_listeners(settings, layers)?;
     match membership {
-        Membership::Initial(first) => check_swapped(&settings.node, first, layers),
+        Membership::Initial(first) => check_ports_not_swapped(&settings.node, first, layers),
         Membership::Joining(_) => Ok(()),
     }
 }
 
-/// Rejects listeners whose addresses conflict.
 fn check_listeners(
     Settings { node, resp_addr, resp_plain_addr, .. }: &Settings,
     layers: &Layers,
@@ -58,7 +57,7 @@ fn check_listeners(
 }
 
 /// Rejects an `--initial-nodes` entry with swapped client and peer addresses, judging by this node's own ports.
-fn check_swapped(
+fn check_ports_not_swapped(
     node: &NodeConfig,
     first: &InitialCluster,
     layers: &Layers,

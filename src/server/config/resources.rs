@@ -15,12 +15,14 @@ pub(super) fn fit_to_machine(
     if node.cpuset.is_empty() {
         node.cpuset.clone_from(&machine.cpus);
     }
-    machine.check_allowed(&node.cpuset).map_err(|cause| layers.error("reactor.cpuset", &cause))?;
-    node.cpu_quota = machine.quota;
+    machine
+        .check_cpus_allowed(&node.cpuset)
+        .map_err(|cause| layers.error("reactor.cpuset", &cause))?;
+    node.cpu_quota = machine.cpu_quota;
     resolve_overprovisioned(node, layers, machine)?;
     let (cpus, smp) = (node.cpuset.len(), node.smp);
     if smp == 0 {
-        node.smp = cpus.min(machine.quota.unwrap_or(cpus)).min(CORES_MAX);
+        node.smp = cpus.min(machine.cpu_quota.unwrap_or(cpus)).min(CORES_MAX);
     } else if smp > cpus && !node.overprovisioned {
         let cause = format!(
             "{cpus} CPUs cannot carry {smp} pinned cores: lower it, widen --cpuset, or give \
@@ -29,10 +31,10 @@ pub(super) fn fit_to_machine(
         return Err(layers.error("reactor.smp", &cause));
     }
     if node.memory_bytes == 0 {
-        node.memory_bytes = machine.memory / 2;
-    } else if node.memory_bytes > machine.memory {
+        node.memory_bytes = machine.memory_bytes / 2;
+    } else if node.memory_bytes > machine.memory_bytes {
         // Round down, so that the size in the message is itself a valid setting.
-        let there = byte_size::format(machine.memory >> 20 << 20);
+        let there = byte_size::format(machine.memory_bytes >> 20 << 20);
         let cause = format!(
             "this process may have {there} in all: give less, best half of it, since state is not \
              all that takes memory"
@@ -52,7 +54,7 @@ fn resolve_overprovisioned(
     let polling = "reactor.idle_poll_time_us";
     let is_open =
         !["reactor.overprovisioned", "reactor.cpuset", polling].iter().any(|it| layers.is_set(it));
-    node.overprovisioned |= is_open && machine.quota.is_some();
+    node.overprovisioned |= is_open && machine.cpu_quota.is_some();
     if node.overprovisioned {
         if layers.is_set(polling) && node.idle_poll_time_us > 0 {
             return Err(

@@ -9,10 +9,10 @@ use super::settings::Settings;
 use crate::acl::Digest;
 use crate::client::Access;
 use crate::io::{Security, TlsMode};
-use crate::tls::{NodeFiles, NodeTls, Requirements, host_of};
-use sunstar_cli::access::{USER_VARIABLE, access_as, read_password};
+use crate::tls::{CertRequirements, NodeFiles, NodeTls, host_of};
+use sunstar_cli::access::{USER_VARIABLE, access_with_login, read_password};
 
-pub(super) fn check(settings: &Settings, layers: &Layers) -> Result<(), ConfigError> {
+pub(super) fn check_settings(settings: &Settings, layers: &Layers) -> Result<(), ConfigError> {
     // Reject TLS settings without a certificate, or the operator would wrongly believe that traffic is encrypted.
     let others =
         ["tls.key_file", "tls.peer_cert_file", "tls.ca_file", "tls.client_ca_file", "tls.mode"];
@@ -30,7 +30,7 @@ pub(super) fn check(settings: &Settings, layers: &Layers) -> Result<(), ConfigEr
     }
 }
 
-pub(super) fn load(
+pub(super) fn load_security(
     settings: &Settings,
     membership: &Membership,
 ) -> Result<(Security, Access), String> {
@@ -40,9 +40,9 @@ pub(super) fn load(
         ..settings.security.clone()
     };
     let password = settings.password()?;
-    security.policy.first_password = password.as_deref().map(Digest::of);
-    let mut access = access_as(std::env::var(USER_VARIABLE).ok().as_deref(), password);
-    access.tls = security.outgoing().cloned();
+    security.auth_policy.first_password = password.as_deref().map(Digest::new);
+    let mut access = access_with_login(std::env::var(USER_VARIABLE).ok().as_deref(), password);
+    access.tls = security.outbound_tls().cloned();
     Ok((security, access))
 }
 
@@ -55,7 +55,7 @@ pub(super) fn load_tls(
         |address: &String| !host_of(address).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
     let own = membership.advertised_addresses(settings.node.node);
     let for_clients = own.iter().take(1).chain(&settings.resp_advertised).cloned();
-    let audience = Requirements {
+    let audience = CertRequirements {
         client_addresses: for_clients.filter(is_named).collect(),
         node_addresses: own.into_iter().filter(is_named).collect(),
         is_single_node: membership.is_single_node(),

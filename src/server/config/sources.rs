@@ -9,7 +9,6 @@ use super::settings::{SETTINGS, Setting};
 use super::types::TomlType;
 use crate::io::read_identity;
 
-/// Collects the configuration layers from all sources.
 pub(crate) fn collect(file: Option<&Path>, matches: &ArgMatches) -> Result<Layers, ConfigError> {
     let mut layers = Layers::new();
     if let Some(path) = file {
@@ -41,8 +40,8 @@ pub(crate) fn add_file(layers: &mut Layers, path: &Path) -> Result<(), ConfigErr
 }
 
 /// Returns a flag for each setting, plus `--config`.
-pub(crate) fn flags() -> Vec<Arg> {
-    std::iter::once(config_flag()).chain(SETTINGS.iter().map(flag)).collect()
+pub(crate) fn setting_flags() -> Vec<Arg> {
+    std::iter::once(config_flag()).chain(SETTINGS.iter().map(setting_flag)).collect()
 }
 
 /// Returns the `--config` flag, which may also precede the subcommand.
@@ -53,7 +52,6 @@ pub(crate) fn config_flag() -> Arg {
         .help("Read settings from this TOML file")
 }
 
-/// The name of the flag that selects the configuration file.
 const CONFIG_FLAG: &str = "config";
 const CONFIG_VARIABLE: &str = "SUNSTAR_CONFIG";
 
@@ -69,7 +67,7 @@ fn last_config_flag(matches: &ArgMatches) -> Option<&String> {
     behind.or_else(|| matches.try_get_one(CONFIG_FLAG).ok().flatten())
 }
 
-fn flag(setting: &'static Setting) -> Arg {
+fn setting_flag(setting: &'static Setting) -> Arg {
     let mut help = setting.help.to_owned();
     if !setting.default.is_empty() {
         help = format!("{help} [default: {}]", setting.default);
@@ -86,7 +84,6 @@ fn flag(setting: &'static Setting) -> Arg {
     }
 }
 
-/// Puts the flags that were given into `layers`.
 pub(crate) fn add_flags(matches: &ArgMatches, layers: &mut Layers) {
     for setting in SETTINGS {
         if let Some(text) = matches.get_one::<String>(setting.flag) {

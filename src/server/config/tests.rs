@@ -4,8 +4,8 @@ use super::settings::setting_index;
 use super::*;
 use crate::base::NodeId;
 
-fn machine() -> Machine {
-    Machine { cpus: vec![0, 1, 4], quota: None, memory: 8 << 30 }
+fn test_machine() -> Machine {
+    Machine { cpus: vec![0, 1, 4], cpu_quota: None, memory_bytes: 8 << 30 }
 }
 
 fn layers(flags: &[(&str, &str)]) -> Layers {
@@ -17,7 +17,7 @@ fn layers(flags: &[(&str, &str)]) -> Layers {
 }
 
 fn parse(flags: &[(&str, &str)]) -> Result<Config, ConfigError> {
-    Config::from_layers(&layers(flags), &machine())
+    Config::from_layers(&layers(flags), &test_machine())
 }
 
 fn expect_initial(config: &Config) -> &InitialCluster {
@@ -33,7 +33,7 @@ const THREE_NODES: &str = "n1=a:1/a:2,n2=b:1/b:2,n3=c:1/c:2";
 fn default_is_a_single_node_on_all_cpus() {
     let config = parse(&[]).expect("defaults are valid");
     assert_eq!(config.settings.node.node, NodeId(1));
-    assert_eq!((config.settings.node.smp, expect_initial(&config).groups), (3, 3));
+    assert_eq!((config.settings.node.smp, expect_initial(&config).group_count), (3, 3));
     assert_eq!(config.settings.node.cpuset, [0, 1, 4]);
     assert_eq!(config.settings.node.memory_bytes, 4 << 30);
     assert_eq!(expect_initial(&config).nodes[0].client_address, "127.0.0.1:7400");
@@ -43,7 +43,7 @@ fn default_is_a_single_node_on_all_cpus() {
 
 #[test]
 fn cpu_quota_limits_cores_and_implies_overprovisioned() {
-    let machine = Machine { quota: Some(2), ..machine() };
+    let machine = Machine { cpu_quota: Some(2), ..test_machine() };
     let read = |flags: &[(&str, &str)]| {
         Config::from_layers(&layers(flags), &machine).expect("valid").settings.node
     };
@@ -65,7 +65,7 @@ fn cluster_id_is_shared_and_ignores_a_single_nodes_ports() {
     let two = parse(&[("cluster.initial_nodes", THREE_NODES), ("node.id", "n2")]).expect("valid");
     assert_eq!(expect_initial(&one).identity_hash, expect_initial(&two).identity_hash);
     assert_eq!(expect_initial(&one).shard_map, expect_initial(&two).shard_map);
-    assert_eq!(expect_initial(&one).groups, 9);
+    assert_eq!(expect_initial(&one).group_count, 9);
     assert_ne!(expect_initial(&one).identity_hash, expect_initial(&here).identity_hash);
 }
 
@@ -180,11 +180,11 @@ fn more_cores_than_cpus_need_overprovisioning() {
 fn printed_config_round_trips() {
     for flags in [&[][..], &[("cluster.initial_nodes", THREE_NODES), ("reactor.memory", "1GiB")]] {
         let layers = layers(flags);
-        let config = Config::from_layers(&layers, &machine()).expect("valid");
+        let config = Config::from_layers(&layers, &test_machine()).expect("valid");
         let printed = config.to_toml(&layers);
         let mut again = Layers::new();
         again.add_file(Path::new("printed"), &printed).expect("reads back");
-        let reread = Config::from_layers(&again, &machine()).expect("valid again");
+        let reread = Config::from_layers(&again, &test_machine()).expect("valid again");
         let strip = |text: String| text.replace(" # file printed", "");
         assert_eq!(expect_initial(&reread).identity_hash, expect_initial(&config).identity_hash);
         assert_eq!(reread.settings.node.memory_bytes, config.settings.node.memory_bytes);
@@ -199,21 +199,21 @@ fn printed_config_round_trips() {
 #[test]
 fn mutated_config_does_not_panic() {
     let given = layers(&[("cluster.initial_nodes", THREE_NODES), ("reactor.memory", "1GiB")]);
-    let valid = Config::from_layers(&given, &machine()).expect("valid").to_toml(&given);
+    let valid = Config::from_layers(&given, &test_machine()).expect("valid").to_toml(&given);
     let mut random = fastrand::Rng::with_seed(9);
     let (mut accepted, mut refused) = (0, 0);
     for _ in 0..10_000 {
         let mut bytes = valid.clone().into_bytes();
         for _ in 0..random.usize(1..6) {
-            mutate(&mut bytes, &mut random);
+            mutate_randomly(&mut bytes, &mut random);
         }
         let Ok(text) = String::from_utf8(bytes) else { continue };
         let mut layers = Layers::new();
         let read = layers.add_file(Path::new("sunstar.toml"), &text);
-        match read.and_then(|()| Config::from_layers(&layers, &machine())) {
+        match read.and_then(|()| Config::from_layers(&layers, &test_machine())) {
             Ok(config) => {
                 assert!(
-                    config.settings.node.smp >= 1 && expect_initial(&config).groups >= 1,
+                    config.settings.node.smp >= 1 && expect_initial(&config).group_count >= 1,
                     "{text}"
                 );
                 accepted += 1;
@@ -227,7 +227,7 @@ fn mutated_config_does_not_panic() {
     assert!(accepted > 100 && refused > 100, "{accepted} accepted, {refused} refused");
 }
 
-fn mutate(bytes: &mut Vec<u8>, random: &mut fastrand::Rng) {
+fn mutate_randomly(bytes: &mut Vec<u8>, random: &mut fastrand::Rng) {
     let at = random.usize(..bytes.len());
     let end = (at + random.usize(1..20)).min(bytes.len());
     let piece = match random.u8(0..5) {
@@ -271,10 +271,10 @@ fn bare_port_defaults_to_loopback() {
 fn an_empty_value_is_printed_where_it_overrides_a_default() {
     for setting in SETTINGS {
         let given = layers(&[(setting.name, "")]);
-        let Ok(config) = Config::from_layers(&given, &machine()) else { continue };
+        let Ok(config) = Config::from_layers(&given, &test_machine()) else { continue };
         let (printed, mut again) = (config.to_toml(&given), Layers::new());
         again.add_file(Path::new("printed"), &printed).expect("reads back");
-        let reread = Config::from_layers(&again, &machine()).expect("valid again");
+        let reread = Config::from_layers(&again, &test_machine()).expect("valid again");
         assert_eq!(reread.to_toml(&given), printed, "{}", setting.name);
     }
     let unnamed = parse(&[("cluster.name", "")]).expect("valid");

@@ -25,7 +25,6 @@ pub(super) trait SettingType<T> {
     fn print(&self, value: &T) -> String;
 }
 
-/// The TOML type of a setting's value in the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TomlType {
     /// A quoted string.
@@ -39,9 +38,9 @@ pub(crate) enum TomlType {
 }
 
 /// An integer setting, with its inclusive minimum and maximum.
-pub(super) struct Number(pub(super) u64, pub(super) u64);
+pub(super) struct IntRange(pub(super) u64, pub(super) u64);
 
-impl<T: TryFrom<u64> + Display> SettingType<T> for Number {
+impl<T: TryFrom<u64> + Display> SettingType<T> for IntRange {
     fn kind(&self) -> TomlType {
         TomlType::Integer
     }
@@ -67,7 +66,7 @@ impl SettingType<Micros> for Millis {
     }
 
     fn parse(&self, text: &str) -> Result<Micros, String> {
-        Number(self.0, self.1).parse(text).map(Micros::from_millis)
+        IntRange(self.0, self.1).parse(text).map(Micros::from_millis)
     }
 
     fn print(&self, value: &Micros) -> String {
@@ -97,7 +96,7 @@ impl<T: Copy + PartialEq> SettingType<T> for Choice<T> {
     }
 }
 
-/// Wraps the parser `P` so that an empty string parses as `None`.
+/// Wraps the parser `P` so that an empty string parses as `Deleted`.
 pub(super) struct Optional<P>(pub(super) P);
 
 impl<T, P: SettingType<T>> SettingType<Option<T>> for Optional<P> {
@@ -216,13 +215,13 @@ pub(super) const LISTENER: Custom<SocketAddr> = Custom {
     print: SocketAddr::to_string,
 };
 
-pub(super) const LISTENER_OR_NONE: Custom<Option<SocketAddr>> = Custom {
+pub(super) const LISTEN_ADDRESS_OR_NONE: Custom<Option<SocketAddr>> = Custom {
     kind: TomlType::Text,
     parse: |text| (text != "none").then(|| LISTENER.parse(text)).transpose(),
     print: |address| address.map_or("none".to_owned(), |address| address.to_string()),
 };
 
-pub(super) const LISTENERS: Custom<Vec<SocketAddr>> = Custom {
+pub(super) const LISTEN_ADDRESSES: Custom<Vec<SocketAddr>> = Custom {
     kind: TomlType::Text,
     parse: |text| {
         let wrong =
@@ -242,7 +241,7 @@ pub(super) const LISTENERS: Custom<Vec<SocketAddr>> = Custom {
 };
 
 /// A comma-separated list of advertised `host:port` addresses.
-pub(super) const ADDRESSES: Custom<Vec<String>> = Custom {
+pub(super) const ADDRESS_LIST: Custom<Vec<String>> = Custom {
     kind: TomlType::Text,
     parse: |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
     print: |addresses| addresses.join(","),
@@ -263,7 +262,7 @@ pub(super) const ADDRESS_PAIR: Custom<(String, String)> = Custom {
     print: |(peer, client)| format!("{peer}/{client}"),
 };
 
-pub(super) const NODES: Custom<Vec<NodeInfo>> = Custom {
+pub(super) const NODE_LIST: Custom<Vec<NodeInfo>> = Custom {
     kind: TomlType::List,
     parse: cluster::parse_initial_nodes,
     print: |nodes| cluster::format_nodes(nodes),
@@ -273,7 +272,7 @@ pub(super) const NODES: Custom<Vec<NodeInfo>> = Custom {
 pub(super) const CLUSTER_VERSION: Custom<ClusterVersion> = Custom {
     kind: TomlType::Integer,
     parse: |text| {
-        let known = Number(ClusterVersion::FIRST.0.into(), ClusterVersion::NEWEST.0.into());
+        let known = IntRange(ClusterVersion::FIRST.0.into(), ClusterVersion::NEWEST.0.into());
         Ok(Optional(known).parse(text)?.map_or(ClusterVersion::NEWEST, ClusterVersion))
     },
     print: ClusterVersion::to_string,
@@ -291,53 +290,53 @@ pub(super) const COMMAND_IDS: Custom<Vec<CommandId>> = Custom {
 pub(super) const CPUS: Custom<Vec<usize>> =
     Custom { kind: TomlType::Text, parse: cpu_list::parse, print: |cpus| cpu_list::format(cpus) };
 
-pub(super) const SIZE: Custom<u64> = Custom {
+pub(super) const BYTE_SIZE: Custom<u64> = Custom {
     kind: TomlType::Text,
     parse: byte_size::parse,
     print: |&bytes| byte_size::format(bytes),
 };
 
 pub(super) const MEMORY_SIZE: Custom<u64> = Custom {
-    parse: |text| match SIZE.parse(text)? {
-        ..MEMORY_MIN => Err(format!("at least {} is needed", SIZE.print(&MEMORY_MIN))),
+    parse: |text| match BYTE_SIZE.parse(text)? {
+        ..MEMORY_MIN => Err(format!("at least {} is needed", BYTE_SIZE.print(&MEMORY_MIN))),
         bytes => Ok(bytes),
     },
-    ..SIZE
+    ..BYTE_SIZE
 };
 
 pub(super) const GROUP_BYTES: Custom<u64> = Custom {
-    parse: |text| match SIZE.parse(text)? {
+    parse: |text| match BYTE_SIZE.parse(text)? {
         ..GROUP_BYTES_MIN => {
-            Err(format!("at least {}, such as 8GiB", SIZE.print(&GROUP_BYTES_MIN)))
+            Err(format!("at least {}, such as 8GiB", BYTE_SIZE.print(&GROUP_BYTES_MIN)))
         }
         bytes => Ok(bytes),
     },
-    ..SIZE
+    ..BYTE_SIZE
 };
 
 pub(super) const ARGUMENT_SIZE: Custom<u64> =
-    Custom { parse: |text| parse_request_size(text, LONG_VALUE_MAX), ..SIZE };
+    Custom { parse: |text| parse_request_size(text, LONG_VALUE_MAX), ..BYTE_SIZE };
 
 pub(super) const COMMAND_SIZE: Custom<u64> =
-    Custom { parse: |text| parse_request_size(text, LONG_CALL_MAX), ..SIZE };
+    Custom { parse: |text| parse_request_size(text, LONG_CALL_MAX), ..BYTE_SIZE };
 
 fn parse_request_size(text: &str, max: usize) -> Result<u64, String> {
     let [min, max] = [VALUE_MAX as u64, max as u64];
-    match SIZE.parse(text)? {
+    match BYTE_SIZE.parse(text)? {
         bytes if (min..=max).contains(&bytes) => Ok(bytes),
         _ => Err(format!("from {} to {}", byte_size::format(min), byte_size::format(max))),
     }
 }
 
 pub(super) const SEGMENT_SIZE: Custom<u64> = Custom {
-    parse: |text| match SIZE.parse(text)? {
+    parse: |text| match BYTE_SIZE.parse(text)? {
         bytes @ SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX if bytes % 4096 == 0 => Ok(bytes),
         _ => {
             let [min, max] = [SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX].map(byte_size::format);
             Err(format!("a multiple of 4KiB from {min} to {max}"))
         }
     },
-    ..SIZE
+    ..BYTE_SIZE
 };
 
 pub(super) const IO_BACKEND: Choice<IoBackend> = Choice(&[
@@ -360,17 +359,17 @@ pub(super) const REACTOR_BACKEND: Custom<ReactorBackend> = Custom {
     },
 };
 
-const PORT: Choice<Port> =
+const PORT_KIND: Choice<Port> =
     Choice(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
 
-pub(super) const PORTS: Custom<Vec<Port>> = Custom {
+pub(super) const PORT_KINDS: Custom<Vec<Port>> = Custom {
     kind: TomlType::List,
     parse: |text| {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
-        let ports: Result<_, _> = names.map(|name| PORT.parse(name)).collect();
+        let ports: Result<_, _> = names.map(|name| PORT_KIND.parse(name)).collect();
         ports.map_err(|_| "list any of client, resp and admin".to_owned())
     },
-    print: |ports| ports.iter().map(|port| PORT.print(port)).collect::<Vec<_>>().join(","),
+    print: |ports| ports.iter().map(|port| PORT_KIND.print(port)).collect::<Vec<_>>().join(","),
 };
 
 pub(super) const LOG_FILTER: Custom<String> =

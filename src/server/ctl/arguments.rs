@@ -69,7 +69,7 @@ pub fn command() -> Command {
                 .args([admin_addr_flag("Admin addresses of the nodes to reload"), output_flag()]),
         )
         .subcommand(move_command())
-        .subcommand(gather_command())
+        .subcommand(gather_slots_command())
         .subcommand(change_command("spread", "Give every group an even share of the slots, to use all cores"))
         .subcommand(
             change_command("drain", "Move all replicas off a node, so that it can be stopped").arg(node_arg()),
@@ -80,7 +80,7 @@ pub fn command() -> Command {
                 .args([node_arg(), timeout_arg(), force_flag()]),
         )
         .subcommand(
-            group_change("move-leader", "Make one of its voters the leader of a group or lane")
+            group_change_command("move-leader", "Make one of its voters the leader of a group or lane")
                 .arg(group_node_arg()),
         )
         .subcommand(group_commands())
@@ -164,7 +164,7 @@ fn node_arg() -> Arg {
     Arg::new("node").value_name("NODE").required(true).help("The node, such as n2")
 }
 
-fn gather_command() -> Command {
+fn gather_slots_command() -> Command {
     let auto = Arg::new("auto")
         .long("auto")
         .action(ArgAction::SetTrue)
@@ -250,26 +250,26 @@ fn group_commands() -> Command {
             "Show the leader, voters and learners, with their replication progress",
         ))
         .subcommand(
-            group_change("add", "Add a node; it becomes a voter once it has caught up").args([
-                group_node_arg(),
-                learner,
-                force_flag(),
-            ]),
+            group_change_command("add", "Add a node; it becomes a voter once it has caught up")
+                .args([group_node_arg(), learner, force_flag()]),
         )
-        .subcommand(group_change("remove", "Remove a node from the group").arg(group_node_arg()))
         .subcommand(
-            group_change("promote", "Make a learner a voter once it has caught up")
+            group_change_command("remove", "Remove a node from the group").arg(group_node_arg()),
+        )
+        .subcommand(
+            group_change_command("promote", "Make a learner a voter once it has caught up")
                 .arg(group_node_arg()),
         )
         .subcommand(
-            group_change(
+            group_change_command(
                 "set",
                 "Make these nodes the voters, in one change, once they have caught up",
             )
             .args([nodes, force_flag()]),
         )
         .subcommand(
-            group_change("transfer", "Transfer leadership to a voter").arg(group_node_arg()),
+            group_change_command("transfer", "Transfer leadership to a voter")
+                .arg(group_node_arg()),
         )
 }
 
@@ -293,7 +293,7 @@ fn group_command(name: &'static str, about: &'static str) -> Command {
         .arg(output_flag())
 }
 
-fn group_change(name: &'static str, about: &'static str) -> Command {
+fn group_change_command(name: &'static str, about: &'static str) -> Command {
     group_command(name, about).args(wait_args())
 }
 

@@ -25,15 +25,14 @@ A node takes each backup, into a new directory below the location, reads it back
 old ones. So every node needs the share, or the object store's credentials in its environment. The
 first begins at once. A flag that is left out keeps the value of the present schedule.";
 
-/// The default interval between scheduled backups, in seconds.
 const DEFAULT_PERIOD_S: u32 = 86_400;
 const DEFAULT_RETENTION_S: u32 = 14 * 86_400;
 
 /// The parsed `--keep` flag: how many scheduled backups to keep, or for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Retention {
-    count: u32,
-    seconds: u32,
+    backup_count: u32,
+    max_age_s: u32,
     /// Whether the unit was `m`, which means minutes but might have been intended as months.
     is_ambiguous: bool,
 }
@@ -66,13 +65,13 @@ pub(super) fn command() -> Command {
 
 fn parse_retention(text: &str) -> Result<Retention, String> {
     let text = text.trim();
-    let count =
+    let backup_count =
         if text.eq_ignore_ascii_case("all") { Ok(Schedule::KEEP_ALL) } else { text.parse() };
-    let seconds = if count.is_ok() { 0 } else { seconds::parse(text)? };
-    match (count.unwrap_or(0), seconds) {
+    let max_age_s = if backup_count.is_ok() { 0 } else { seconds::parse(text)? };
+    match (backup_count.unwrap_or(0), max_age_s) {
         (0, 0) => Err("keep at least one, or write `all` to delete none".to_owned()),
-        (count, seconds) => {
-            Ok(Retention { count, seconds, is_ambiguous: seconds::has_unit(text, "m") })
+        (backup_count, max_age_s) => {
+            Ok(Retention { backup_count, max_age_s, is_ambiguous: seconds::has_unit(text, "m") })
         }
     }
 }
@@ -89,13 +88,13 @@ fn schedule_from_flags(
     });
     schedule.to.clone_from(matches.get_one("location").expect("required"));
     schedule.every_s = matches.get_one("every").copied().unwrap_or(schedule.every_s);
-    if let Some(&Retention { count, seconds, is_ambiguous }) = matches.get_one("keep") {
-        if is_ambiguous && seconds < schedule.every_s {
+    if let Some(&Retention { backup_count, max_age_s, is_ambiguous }) = matches.get_one("keep") {
+        if is_ambiguous && max_age_s < schedule.every_s {
             return Err(Failure::usage(
                 "m is minutes, so only the newest backup would stay; write --keep 6months, or --keep 1",
             ));
         }
-        (schedule.keep, schedule.keep_s) = (count, seconds);
+        (schedule.keep, schedule.keep_s) = (backup_count, max_age_s);
     }
     Ok(schedule)
 }
@@ -152,7 +151,7 @@ fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, 
         lines.extend(status.troubles.iter().map(|trouble| format!("warning: {trouble}")));
         let rows: Vec<_> = [header_row(&["NEWEST CUT", "WRITTEN", "TAKEN BY", "LOCATION"])]
             .into_iter()
-            .chain(backups.iter().map(row))
+            .chain(backups.iter().map(backup_row))
             .collect();
         let table = if backups.is_empty() { String::new() } else { format!("\n{}", render(&rows)) };
         format!("{}\n{table}", lines.join("\n"))
@@ -160,7 +159,7 @@ fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, 
     Ok(CommandOutput { text, ..CommandOutput::default() })
 }
 
-fn row(backup: &BackupEntry) -> Vec<String> {
+fn backup_row(backup: &BackupEntry) -> Vec<String> {
     let taker = match backup.node {
         Some(node) if backup.stage() == Stage::Complete && !backup.is_verified() => {
             format!("schedule on {node}, unverified")

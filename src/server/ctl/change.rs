@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use sunstar_admin::{GroupMembers, GroupReason, PlacementOperation, PlacementView};
+use sunstar_admin::{GroupError, GroupMembers, PlacementOperation, PlacementView};
 use sunstar_base::{GroupId, NodeId, slot_runs};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
@@ -18,7 +18,6 @@ use super::force::is_forced;
 use super::outcome::{ChangeError, print_outcome};
 use super::views::{PendingMoves, all_groups, format_nodes, groups_table, lane_ids};
 
-/// The number of polls between progress lines.
 const POLLS_PER_PROGRESS_LINE: u128 = 20;
 
 /// A parsed command that changes the shard map.
@@ -34,10 +33,11 @@ pub(crate) struct ChangeCommand {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Request {
-    /// A single shard master operation.
-    Operation(PlacementOperation),
-    /// Move half of one group's slots to another group.
-    MoveHalf { from: GroupId, to: GroupId },
+    SingleOperation(PlacementOperation),
+    MoveHalfOfSlots {
+        from: GroupId,
+        to: GroupId,
+    },
     /// Drain a node, and remove it when it holds nothing.
     Decommission(NodeId),
 }
@@ -56,29 +56,31 @@ impl ChangeCommand {
             "join" => {
                 let count = |id| u16::try_from(number(id).unwrap_or(1)).map_err(Failure::usage);
                 let (groups, lanes) = (count("groups")?.into(), count("lanes")?);
-                Request::Operation(PlacementOperation::Join { groups, lanes })
+                Request::SingleOperation(PlacementOperation::Join { groups, lanes })
             }
             "leave" => {
                 let groups = text("groups").unwrap_or_default();
                 let groups = groups.split(',').map(parse_group).collect::<Result<_, _>>()?;
-                Request::Operation(PlacementOperation::Leave { groups })
+                Request::SingleOperation(PlacementOperation::Leave { groups })
             }
-            "forget" => Request::Operation(PlacementOperation::Forget { group: group("group")? }),
+            "forget" => {
+                Request::SingleOperation(PlacementOperation::Forget { group: group("group")? })
+            }
             "move" => {
                 if let Some(of) = text("half-of") {
-                    Request::MoveHalf { from: parse_group(&of)?, to: group("to")? }
+                    Request::MoveHalfOfSlots { from: parse_group(&of)?, to: group("to")? }
                 } else {
                     let slots = slot_runs::parse(&text("slots").unwrap_or_default());
                     let (slots, to) = (slots.map_err(Failure::usage)?, group("to")?);
-                    Request::Operation(PlacementOperation::Move { slots, to })
+                    Request::SingleOperation(PlacementOperation::Move { slots, to })
                 }
             }
-            "gather" => {
-                Request::Operation(PlacementOperation::Gather { auto: matches.get_flag("auto") })
-            }
-            "spread" => Request::Operation(PlacementOperation::Spread {}),
-            "drain" => Request::Operation(PlacementOperation::Drain { node: node()? }),
-            "undrain" => Request::Operation(PlacementOperation::Undrain { node: node()? }),
+            "gather" => Request::SingleOperation(PlacementOperation::Gather {
+                auto: matches.get_flag("auto"),
+            }),
+            "spread" => Request::SingleOperation(PlacementOperation::Spread {}),
+            "drain" => Request::SingleOperation(PlacementOperation::Drain { node: node()? }),
+            "undrain" => Request::SingleOperation(PlacementOperation::Undrain { node: node()? }),
             "decommission" => Request::Decommission(node()?),
             _ => unreachable!("every command is matched above"),
         };
@@ -102,9 +104,9 @@ impl ChangeCommand {
 
     fn execute(&self) -> Result<PlacementView, ChangeError> {
         match &self.change {
-            Request::Operation(operation) => self.submit_and_wait(operation),
-            Request::MoveHalf { from, to } => {
-                let slots = upper_half(&self.master.placement()?, *from)?;
+            Request::SingleOperation(operation) => self.submit_and_wait(operation),
+            Request::MoveHalfOfSlots { from, to } => {
+                let slots = upper_slots(&self.master.placement()?, *from)?;
                 self.submit_and_wait(&PlacementOperation::Move { slots, to: *to })
             }
             Request::Decommission(node) => self.decommission(*node),
@@ -128,7 +130,7 @@ impl ChangeCommand {
     /// Submits `operation` to the shard master. Succeeds if the cluster is already in the requested state.
     fn submit(&self, operation: &PlacementOperation) -> Result<PlacementView, AdminError> {
         match self.master.request(&operation.clone().force_if(self.is_forced)) {
-            Err(why) if why.has_reason(GroupReason::NoChange) => {
+            Err(why) if why.has_reason(GroupError::NoChange) => {
                 if !self.as_json {
                     eprintln!("nothing to do: the cluster is already in that state");
                 }
@@ -141,15 +143,15 @@ impl ChangeCommand {
     fn decommission(&self, node: NodeId) -> Result<PlacementView, ChangeError> {
         match self.master.request(&PlacementOperation::Drain { node }.force_if(self.is_forced)) {
             // The node is already drained or draining, so continue with the remaining steps.
-            Err(why) if why.has_reason(GroupReason::NoChange) => {}
+            Err(why) if why.has_reason(GroupError::NoChange) => {}
             answer => drop(answer?),
         }
         let mut pauses = PollTimer::with_timeout(self.timeout.unwrap_or_default());
         self.await_drain(node, &mut pauses)?;
         loop {
             match self.submit(&PlacementOperation::RemoveNode { node }) {
-                // Retry: the shard master sees the drain late, or must first replace an empty group without a quorum.
-                Err(why) if why.has_reason(GroupReason::UnderWay) && pauses.wait() => {}
+                // Retry: the shard master may not see the drain yet, or must replace an empty group without quorum.
+                Err(why) if why.has_reason(GroupError::UnderWay) && pauses.wait() => {}
                 answer => return Ok(answer?),
             }
         }
@@ -251,7 +253,7 @@ impl ChangeCommand {
 }
 
 fn invalid_request(message: &str, remedy: &str) -> ChangeError {
-    ChangeError::new(Failure::failed, "invalid", message, remedy)
+    ChangeError::new(Failure::general, "invalid", message, remedy)
 }
 
 /// Returns whether the voters are exactly `wanted` and no membership change is pending.
@@ -265,8 +267,7 @@ fn parse_group(text: &str) -> Result<GroupId, Failure> {
     text.trim().parse::<GroupId>().map_err(Failure::usage)
 }
 
-/// Returns the upper half of a group's slots.
-fn upper_half(view: &PlacementView, group: GroupId) -> Result<Vec<slot_runs::Run>, ChangeError> {
+fn upper_slots(view: &PlacementView, group: GroupId) -> Result<Vec<slot_runs::Run>, ChangeError> {
     let known = view.groups.iter().find(|placed| placed.group == group);
     let placed = known.ok_or_else(|| {
         invalid_request(&format!("there is no {group}"), "`sunstar ctl groups` lists the groups")
@@ -307,9 +308,9 @@ mod tests {
             (&["drain", "n1", "--wait"], O::Drain { node: n1 }),
             (&["undrain", "n1"], O::Undrain { node: n1 }),
         ] {
-            assert_eq!(parse_words(words), Ok(Request::Operation(wanted)));
+            assert_eq!(parse_words(words), Ok(Request::SingleOperation(wanted)));
         }
-        let half = Request::MoveHalf { from: g1, to: g3 };
+        let half = Request::MoveHalfOfSlots { from: g1, to: g3 };
         assert_eq!(parse_words(&["move", "--half-of", "g1", "--to", "g3"]), Ok(half));
         assert_eq!(parse_words(&["decommission", "n1"]), Ok(Request::Decommission(n1)));
         for (words, cause) in [
@@ -329,8 +330,8 @@ mod tests {
     #[test]
     fn half_of_a_group_is_computed_from_the_shard_map() {
         let view = sample_view();
-        assert_eq!(upper_half(&view, GroupId(1)).expect("it has some"), [(4_096, 8_191)]);
-        assert_eq!(upper_half(&view, GroupId(3)).unwrap_err().json["reason"], "invalid");
-        assert_eq!(upper_half(&view, GroupId(9)).unwrap_err().json["reason"], "invalid");
+        assert_eq!(upper_slots(&view, GroupId(1)).expect("it has some"), [(4_096, 8_191)]);
+        assert_eq!(upper_slots(&view, GroupId(3)).unwrap_err().json["reason"], "invalid");
+        assert_eq!(upper_slots(&view, GroupId(9)).unwrap_err().json["reason"], "invalid");
     }
 }

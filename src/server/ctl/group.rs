@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use sunstar_admin::{GroupMembers, GroupOperation, GroupReason, PlacementOperation};
+use sunstar_admin::{GroupError, GroupMembers, GroupOperation, PlacementOperation};
 use sunstar_base::{GroupId, NodeId};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
@@ -23,13 +23,12 @@ const PROGRESS_HINT: &str = "`sunstar ctl group members` shows its progress";
 /// The number of polls after which an unfinished leadership transfer is requested again.
 const POLLS_PER_TRANSFER_RETRY: u128 = 30;
 
-/// A parsed `sunstar ctl group` command.
 #[derive(Debug)]
 pub(crate) struct GroupCommand {
-    nodes: MasterClient,
+    client: MasterClient,
     group: GroupId,
     operation: GroupOperation,
-    /// How long to wait for the change to finish. `None` means not to wait.
+    /// How long to wait for the change to finish. `Deleted` means not to wait.
     timeout: Option<Duration>,
     is_forced: bool,
     as_json: bool,
@@ -61,7 +60,7 @@ impl GroupCommand {
         let seconds = matches.try_get_one::<u64>("timeout").ok().flatten().copied();
         let waits = changes && !matches.get_flag("no-wait");
         Ok(Self {
-            nodes: MasterClient::from_args(matches),
+            client: MasterClient::from_args(matches),
             group,
             operation,
             timeout: seconds.filter(|_| waits).map(Duration::from_secs),
@@ -79,7 +78,7 @@ impl GroupCommand {
         let mut pauses = PollTimer::with_timeout(self.timeout.unwrap_or_default());
         self.check_capacity()?;
         let mut members = self.submit(&mut pauses)?;
-        while self.timeout.is_some() && !is_done(&self.operation, &members) {
+        while self.timeout.is_some() && !is_operation_done(&self.operation, &members) {
             if !pauses.wait() {
                 return Err(timeout_error(&members));
             }
@@ -88,7 +87,7 @@ impl GroupCommand {
                 Err(why)
                     if why.can_retry()
                         || why.is_no_response()
-                        || why.has_reason(GroupReason::UnderWay) => {}
+                        || why.has_reason(GroupError::UnderWay) => {}
                 Err(why) => return Err(why.into()),
             }
             if is_reverted(&self.operation, &members) {
@@ -106,8 +105,8 @@ impl GroupCommand {
             GroupOperation::Set { voters } => voters.clone(),
             _ => return Ok(()),
         };
-        match self.nodes.request(&PlacementOperation::Fits { group: self.group, nodes }) {
-            Err(why) if why.has_reason(GroupReason::Refused) => Err(why),
+        match self.client.request(&PlacementOperation::Fits { group: self.group, nodes }) {
+            Err(why) if why.has_reason(GroupError::Refused) => Err(why),
             _ => Ok(()),
         }
     }
@@ -126,7 +125,7 @@ impl GroupCommand {
     fn submit(&self, pauses: &mut PollTimer) -> Result<GroupMembers, AdminError> {
         loop {
             match self.request(&self.operation) {
-                Err(why) if why.has_reason(GroupReason::NoChange) => {
+                Err(why) if why.has_reason(GroupError::NoChange) => {
                     return self.request(&GroupOperation::Members {});
                 }
                 Err(why) if (why.can_retry() || why.is_no_response()) && pauses.wait() => {}
@@ -136,7 +135,7 @@ impl GroupCommand {
     }
 
     fn request(&self, operation: &GroupOperation) -> Result<GroupMembers, AdminError> {
-        self.nodes.request_group(self.group, operation)
+        self.client.request_group(self.group, operation)
     }
 }
 
@@ -151,12 +150,12 @@ fn timeout_error(members: &GroupMembers) -> ChangeError {
     add_members_to_error(trouble, members)
 }
 
-/// Builds the error for a change that another change has reverted.
+/// Builds the error for a membership change that another change has reverted.
 fn reverted_error(members: &GroupMembers) -> ChangeError {
     let (message, remedy) =
         ("another change has undone this one", "repeat the command if you still want it");
-    let trouble = ChangeError::new(Failure::failed, "undone", message, remedy);
-    add_members_to_error(ChangeError { failure: Failure::failed(message), ..trouble }, members)
+    let trouble = ChangeError::new(Failure::general, "undone", message, remedy);
+    add_members_to_error(ChangeError { failure: Failure::general(message), ..trouble }, members)
 }
 
 fn add_members_to_error(mut trouble: ChangeError, members: &GroupMembers) -> ChangeError {
@@ -166,9 +165,8 @@ fn add_members_to_error(mut trouble: ChangeError, members: &GroupMembers) -> Cha
     trouble
 }
 
-/// Returns whether `operation` has fully taken effect.
-fn is_done(operation: &GroupOperation, members: &GroupMembers) -> bool {
-    let settled = is_stable(members);
+fn is_operation_done(operation: &GroupOperation, members: &GroupMembers) -> bool {
+    let settled = is_membership_stable(members);
     let votes = |node| members.voters.contains(node);
     let learns = |node| members.learners.contains(node);
     match operation {
@@ -189,11 +187,10 @@ fn is_done(operation: &GroupOperation, members: &GroupMembers) -> bool {
 /// Returns whether `operation` has not taken effect although no membership change is in progress.
 fn is_reverted(operation: &GroupOperation, members: &GroupMembers) -> bool {
     let transfer = matches!(operation, GroupOperation::Transfer { .. });
-    is_stable(members) && !transfer && !is_done(operation, members)
+    is_membership_stable(members) && !transfer && !is_operation_done(operation, members)
 }
 
-/// Returns whether no membership change is in progress.
-fn is_stable(members: &GroupMembers) -> bool {
+fn is_membership_stable(members: &GroupMembers) -> bool {
     members.committed && members.outgoing.is_empty() && members.voters_next.is_empty()
 }
 
@@ -290,11 +287,11 @@ mod tests {
         let set = GroupOperation::Set { voters: node_ids(&[4, 1]) };
         let staged = group_members(&[1, 2], &[4], &[1, 4]);
         for operation in [&add, &set] {
-            assert!(!is_done(operation, &staged) && !is_reverted(operation, &staged));
-            assert!(is_done(operation, &group_members(&[1, 4], &[], &[])));
+            assert!(!is_operation_done(operation, &staged) && !is_reverted(operation, &staged));
+            assert!(is_operation_done(operation, &group_members(&[1, 4], &[], &[])));
             assert!(is_reverted(operation, &group_members(&[1, 2], &[], &[])));
         }
         let transfer = GroupOperation::Transfer { node: NodeId(2) };
-        assert!(!is_done(&transfer, &staged) && !is_reverted(&transfer, &staged));
+        assert!(!is_operation_done(&transfer, &staged) && !is_reverted(&transfer, &staged));
     }
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use sunstar_admin::{GroupMembers, GroupPlacement, GroupRefusal, NodePlacement, PlacementView};
 use sunstar_base::{GroupId, NodeId};
 use sunstar_cli::is_json;
-use sunstar_metrics::causes::{self, SYMPTOM};
+use sunstar_metrics::causes::{self, SYMPTOM_RULE};
 use sunstar_metrics::rules::{self, Finding, LedGroup, Replica, Severity};
 use sunstar_metrics::{Problem, REMOVED_MESSAGE, zone_loss_text};
 use sunstar_placement::{REPLICAS, ZoneExposure};
@@ -25,7 +25,7 @@ use sunstar_remote::status::{self, NodeStatus};
 
 use super::plan::zone_risks;
 use super::views::{PendingMoves, all_groups};
-use super::watching::{CommandOutput, interval, show};
+use super::watching::{CommandOutput, show, watch_interval};
 
 /// How long a node may take to collect the other nodes' problems.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,7 +40,6 @@ const MEMORY_RULES: [&str; 2] = ["memory_full", "memory_high"];
 const BALANCING_OFF_HINT: &str =
     "Balancing is off: `sunstar ctl policy --balance on` moves data to emptier nodes.";
 
-/// A parsed `sunstar ctl health` command.
 #[derive(Debug)]
 pub(crate) struct HealthCommand {
     master: MasterClient,
@@ -48,20 +47,18 @@ pub(crate) struct HealthCommand {
     watch_interval: Option<Duration>,
 }
 
-/// The results of one health check.
 #[derive(Debug, Default)]
 struct Findings {
     epoch: u64,
-    groups: usize,
-    nodes: usize,
+    group_count: usize,
+    node_count: usize,
     /// For each zone, the impact of losing it.
-    zones: Vec<ZoneExposure>,
-    /// The problems that this command detected itself.
-    own_findings: Vec<Finding>,
+    zone_risks: Vec<ZoneExposure>,
+    detected: Vec<Finding>,
     /// Additional problems that the nodes report.
-    problems: Vec<Problem>,
+    reported: Vec<Problem>,
     /// The status of each node in `--admin-addr` that responded.
-    statuses: Vec<NodeStatus>,
+    node_statuses: Vec<NodeStatus>,
     /// Whether the shard master responded, in which case every group's leader was queried.
     master_responded: bool,
     membership: Membership,
@@ -94,7 +91,7 @@ impl Membership {
     }
 
     fn is_removed(&self, node: NodeId, status: &NodeStatus) -> bool {
-        // An unlisted node counts as removed only if its shard map is older. Otherwise it may have just joined.
+        // A node missing from the shard map counts as removed only if its own map is older. It may have just joined.
         let is_behind = status.json["epoch"].as_u64().is_some_and(|epoch| epoch < self.epoch);
         status.json["removed"] == true || is_behind && !self.nodes.contains(&node)
     }
@@ -110,7 +107,7 @@ impl HealthCommand {
         Self {
             master: MasterClient::from_args(matches),
             as_json,
-            watch_interval: interval(matches),
+            watch_interval: watch_interval(matches),
         }
     }
 
@@ -132,10 +129,10 @@ impl HealthCommand {
         let liveness = self.master.liveness()?;
         let mut findings = Findings {
             epoch: view.epoch,
-            groups: view.groups.len(),
-            nodes: view.nodes.len(),
-            zones: zone_risks(&view, &liveness),
-            own_findings: check_liveness(&view, &liveness),
+            group_count: view.groups.len(),
+            node_count: view.nodes.len(),
+            zone_risks: zone_risks(&view, &liveness),
+            detected: check_liveness(&view, &liveness),
             master_responded: true,
             membership: Membership::from_view(&view),
             drained: down_nodes(&view, &liveness)
@@ -147,14 +144,14 @@ impl HealthCommand {
         };
         for group in all_groups(&view) {
             let members = self.master.members(group.group);
-            findings.own_findings.extend(check_group(&view, group, &members));
+            findings.detected.extend(check_group(&view, group, &members));
             if let Ok(members) = &members {
                 findings.membership.add(group, members);
             }
         }
         let movement = PendingMoves::from_view(&view);
         if !movement.is_done() {
-            findings.own_findings.push(rules::SLOTS_MOVING.finding("", movement.text()));
+            findings.detected.push(rules::SLOTS_MOVING.finding("", movement.text()));
         }
         Ok(self.with_node_statuses(findings))
     }
@@ -164,14 +161,14 @@ impl HealthCommand {
         let mut pauses = PollTimer::with_timeout(REPORT_AGE_MAX);
         loop {
             findings = findings.with_problems(self.fetch_problems());
-            let is_in_doubt = findings.is_healthy() && findings.problems.iter().any(may_be_stale);
+            let is_in_doubt = findings.is_healthy() && findings.reported.iter().any(may_be_stale);
             if !is_in_doubt || !pauses.wait() {
                 return findings;
             }
         }
     }
 
-    /// Adds the worst reported problem to a no-response error, since nodes can report a shard master's hung disks.
+    /// Appends the worst problem that nodes report to a no-response error. It may be the cause, as a hung disk is.
     fn explain_failure(&self, why: AdminError) -> AdminError {
         match (why, self.fetch_problems().first()) {
             (AdminError::NoResponse(cause) | AdminError::Starting(cause), Some(worst)) => {
@@ -185,19 +182,19 @@ impl HealthCommand {
     fn check_without_master(&self, refusal: &GroupRefusal) -> Findings {
         let GroupRefusal { message, remedy, .. } = refusal;
         let message = format!("the shard master does not answer: {message}; {remedy}");
-        let mut own_findings = vec![symptom("g0", message)];
+        let mut detected = vec![symptom_finding("g0", message)];
         for (node, _) in self.master.liveness().unwrap_or_default().iter().filter(|(_, up)| !up) {
-            own_findings.push(node_down(*node));
+            detected.push(node_down(*node));
         }
-        self.with_node_statuses(Findings { own_findings, ..Findings::default() })
+        self.with_node_statuses(Findings { detected, ..Findings::default() })
     }
 
     /// Builds a partial report while the queried nodes are still loading their data from disk.
     fn check_while_loading(&self, cause: String) -> Findings {
         let mut findings = self.with_node_statuses(Findings::default());
         // Loading may have finished since, but the groups were not checked, so do not report the cluster as healthy.
-        if findings.own_findings.is_empty() {
-            findings.own_findings.push(rules::CATCHING_UP.finding("", cause));
+        if findings.detected.is_empty() {
+            findings.detected.push(rules::CATCHING_UP.finding("", cause));
         }
         findings
     }
@@ -228,26 +225,26 @@ impl HealthCommand {
                 excused.swap_remove(at);
                 continue;
             }
-            findings.own_findings.extend(check_node_status(address, &answer, &findings.membership));
-            findings.statuses.extend(answer);
+            findings.detected.extend(check_node_status(address, &answer, &findings.membership));
+            findings.node_statuses.extend(answer);
         }
-        let apart = status::different_clusters(&findings.statuses);
-        findings.own_findings.extend(apart.map(|message| symptom("", message)));
+        let apart = status::cluster_mismatch(&findings.node_statuses);
+        findings.detected.extend(apart.map(|message| symptom_finding("", message)));
         findings
     }
 }
 
 impl Findings {
-    /// Keeps the reported `problems` that this command's own checks have neither found nor refuted.
+    /// Adds the `problems` that nodes report, except those that this command already found or saw resolved.
     fn with_problems(mut self, mut problems: Vec<Problem>) -> Self {
-        problems.retain(|problem| self.own_findings.iter().all(|found| found.rule != problem.rule));
+        problems.retain(|problem| self.detected.iter().all(|found| found.rule != problem.rule));
         problems.retain(|problem| !self.is_problem_resolved(problem));
         let drained = self.drained.iter().map(|it| it.node);
         let drained =
             drained.map(|it| rules::DRAINED_NODE_DOWN.finding(it, rules::drained_text(it)));
         problems.extend(drained.map(|it| it.to_problem()));
         self.advise_balancing(&mut problems);
-        self.problems = problems;
+        self.reported = problems;
         self
     }
 
@@ -276,7 +273,7 @@ impl Findings {
             return true;
         }
         if rule == rules::MAJORITY_DOWN.name {
-            return self.master_responded && self.own_findings.is_empty();
+            return self.master_responded && self.detected.is_empty();
         }
         if rule == rules::NO_LEADER.name
             && let Ok(group) = problem.subject.parse()
@@ -295,29 +292,30 @@ impl Findings {
             }
         };
         let has_recanted = |node: &NodeId| {
-            self.statuses.iter().any(|it| it.json["node"] == node.0 && is_refuted_by(it))
+            self.node_statuses.iter().any(|it| it.json["node"] == node.0 && is_refuted_by(it))
         };
         !problem.nodes.is_empty() && problem.nodes.iter().all(has_recanted)
     }
 
     fn is_healthy(&self) -> bool {
-        self.own_findings.is_empty() && !self.problems.iter().any(fails_check)
+        self.detected.is_empty() && !self.reported.iter().any(fails_check)
     }
 
     /// Returns one line per root cause, split into failures (which determine the exit code) and warnings.
     fn cause_lines(&self) -> (Vec<String>, Vec<String>) {
-        let found = self.own_findings.iter().map(Finding::to_problem);
-        let mut all: Vec<Problem> = found.chain(self.problems.iter().cloned()).collect();
+        let found = self.detected.iter().map(Finding::to_problem);
+        let mut all: Vec<Problem> = found.chain(self.reported.iter().cloned()).collect();
         let summaries = causes::group_by_cause(&mut all);
-        let (found, reported) = all.split_at(self.own_findings.len());
+        let (found, reported) = all.split_at(self.detected.len());
         let (mut failures, mut warnings) = (Vec::new(), Vec::new());
         for summary in summaries {
             let mut failing = found.iter().chain(reported.iter().filter(|it| fails_check(it)));
             let is_failure = failing.any(|it| it.cause == summary.rule);
             let lines = if is_failure { &mut failures } else { &mut warnings };
-            if summary.rule == SYMPTOM {
+            if summary.rule == SYMPTOM_RULE {
                 // Findings without a known common cause are listed individually.
-                lines.extend(found.iter().filter(|it| it.cause == SYMPTOM).map(format_problem));
+                lines
+                    .extend(found.iter().filter(|it| it.cause == SYMPTOM_RULE).map(format_problem));
             } else {
                 lines.push(format_problem(&summary));
             }
@@ -326,14 +324,14 @@ impl Findings {
     }
 
     fn render(&self, as_json: bool) -> CommandOutput {
-        let Self { epoch, groups, nodes, zones, .. } = self;
+        let Self { epoch, group_count: groups, node_count: nodes, zone_risks: zones, .. } = self;
         let (is_healthy, (causes, warnings)) = (self.is_healthy(), self.cause_lines());
         let mut text = if as_json {
             let reported = |fail| {
-                self.problems.iter().filter(move |it| fails_check(it) == fail).map(format_problem)
+                self.reported.iter().filter(move |it| fails_check(it) == fail).map(format_problem)
             };
             let reasons: Vec<_> =
-                messages(&self.own_findings).into_iter().chain(reported(true)).collect();
+                messages(&self.detected).into_iter().chain(reported(true)).collect();
             let all = json!({
                 "healthy": is_healthy, "epoch": epoch, "groups": groups, "nodes": nodes, "zones": zones,
                 "causes": causes, "reasons": reasons, "warnings": reported(false).collect::<Vec<_>>(),
@@ -453,7 +451,7 @@ fn check_node_status(
         Err(AdminError::Starting(cause)) => {
             return vec![rules::CATCHING_UP.finding(address, cause.clone())];
         }
-        Err(why) => return vec![symptom(address, format!("no answer: {}", why.cause()))],
+        Err(why) => return vec![symptom_finding(address, format!("no answer: {}", why.cause()))],
     };
     let node = NodeId(status.json["node"].as_u64().unwrap_or_default());
     if roster.is_removed(node, status) {
@@ -470,9 +468,9 @@ fn check_node_status(
         let message = format!(
             "{node} still has replicas of groups that it has left. Wait until it has deleted them."
         );
-        troubles.push(symptom(address, message));
+        troubles.push(symptom_finding(address, message));
     } else if !status.is_ready {
-        troubles.push(symptom(address, format!("{node} is not ready: {}", status.reason)));
+        troubles.push(symptom_finding(address, format!("{node} is not ready: {}", status.reason)));
     }
     for (group, replica) in held {
         if group["leader"].is_null() {
@@ -499,8 +497,8 @@ fn check_awaited_members(group: GroupId, status: &Value) -> Option<Finding> {
 }
 
 /// Creates a finding without a known cause. A problem that a node reports may explain it.
-fn symptom(subject: &str, message: String) -> Finding {
-    Finding { rule: SYMPTOM, subject: subject.to_owned(), message }
+fn symptom_finding(subject: &str, message: String) -> Finding {
+    Finding { rule: SYMPTOM_RULE, subject: subject.to_owned(), message }
 }
 
 #[cfg(test)]
@@ -560,8 +558,8 @@ mod tests {
         let line = |removed: bool, roster: Membership| {
             let mut status = sample_status(false);
             (status.json["removed"], status.json["epoch"]) = (json!(removed), json!(2));
-            let own_findings = check_node_status("a:1", &Ok(status), &roster);
-            let (causes, _) = Findings { own_findings, ..Findings::default() }.cause_lines();
+            let detected = check_node_status("a:1", &Ok(status), &roster);
+            let (causes, _) = Findings { detected, ..Findings::default() }.cause_lines();
             assert_eq!(causes.len(), 1, "{causes:?}");
             causes.concat()
         };
@@ -627,9 +625,10 @@ mod tests {
             let (rule, subject) = (rule.to_owned(), subject.to_owned());
             let problem =
                 Problem { rule, subject, nodes: vec![NodeId(reporter)], ..Problem::default() };
-            let statuses = vec![status.clone()];
-            let findings = Findings { statuses, master_responded: true, ..Findings::default() };
-            !findings.with_problems(vec![problem]).problems.is_empty()
+            let node_statuses = vec![status.clone()];
+            let findings =
+                Findings { node_statuses, master_responded: true, ..Findings::default() };
+            !findings.with_problems(vec![problem]).reported.is_empty()
         };
         assert!(!is_kept("node_down", "n2", 1) && is_kept("node_down", "n3", 1));
         assert!(!is_kept("awaiting_members", "g1", 1) && !is_kept("replica_in_doubt", "g1/n1", 1));
@@ -641,9 +640,9 @@ mod tests {
     #[test]
     fn detected_problems_determine_the_exit_code() {
         let view = sample_view();
-        let own_findings = check_liveness(&view, &[(1, true), (2, false)]);
-        assert_eq!(own_findings.len(), 1);
-        let shown = Findings { own_findings, ..Findings::default() }.render(false);
+        let detected = check_liveness(&view, &[(1, true), (2, false)]);
+        assert_eq!(detected.len(), 1);
+        let shown = Findings { detected, ..Findings::default() }.render(false);
         assert!(shown.code == 1 && shown.text.contains("n2 is down"), "{shown:?}");
         assert_eq!(Findings::default().render(true).code, 0);
         let healthy = Findings::default().render(false).text;

@@ -34,7 +34,7 @@ use self::views::ViewCommand;
 /// If the command fails. The error includes the exit code.
 pub fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match (name, matches.subcommand()) {
-        ("status", _) => Ok(status::status(matches)),
+        ("status", _) => Ok(status::print_status(matches)),
         ("backup", _) => backup::backup(matches),
         ("restore", _) => backup::restore(matches),
         ("backups", _) => Ok(backups::run(matches)),
@@ -45,7 +45,7 @@ pub fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
             Ok(ViewCommand::parse(name, matches).run())
         }
         ("reload", _) => Ok(users::reload(matches)),
-        ("user", Some((name, matches))) => users::user(name, matches),
+        ("user", Some((name, matches))) => users::run_user_command(name, matches),
         ("move-leader", _) => GroupCommand::parse("transfer", matches).map(|command| command.run()),
         ("group", Some((name, matches))) => {
             GroupCommand::parse(name, matches).map(|command| command.run())

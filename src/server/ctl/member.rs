@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use sunstar_admin::{GroupReason, Replacement, ReplacementStep};
+use sunstar_admin::{GroupError, Replacement, ReplacementStep};
 use sunstar_base::{Incarnation, NodeId};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
@@ -22,10 +22,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// The minimum timeout of one request, even if the overall deadline is closer.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// A parsed `sunstar ctl member replace` command.
 #[derive(Debug)]
 pub(crate) struct ReplaceCommand {
-    nodes: MasterClient,
+    client: MasterClient,
     node: NodeId,
     incarnation: Option<Incarnation>,
     /// How long to wait for the replacement to finish. Zero means not to wait.
@@ -44,7 +43,7 @@ impl ReplaceCommand {
         let seconds = matches.get_one::<u64>("timeout").copied().unwrap_or_default();
         let waits = !matches.get_flag("no-wait");
         Ok(Self {
-            nodes: MasterClient::from_args(matches),
+            client: MasterClient::from_args(matches),
             node: text("node").unwrap_or_default().parse().map_err(Failure::usage)?,
             incarnation: incarnation.map_err(Failure::usage)?,
             wait_timeout: Duration::from_secs(if waits { seconds } else { 0 }),
@@ -54,7 +53,7 @@ impl ReplaceCommand {
 
     /// Polls until the replacement finishes, and prints its state. Exit code 0: done, or nothing to do.
     pub(crate) fn run(&self) -> ExitCode {
-        print_outcome(self.execute(), self.as_json, table)
+        print_outcome(self.execute(), self.as_json, replacement_table)
     }
 
     fn execute(&self) -> Result<Replacement, ChangeError> {
@@ -71,7 +70,7 @@ impl ReplaceCommand {
                 Ok(replacement) => last = Some(replacement),
                 // Retry on `NoChange` too, because the restarted node may not have connected yet.
                 Err(why)
-                    if (why.is_no_response() || why.has_reason(GroupReason::NoChange))
+                    if (why.is_no_response() || why.has_reason(GroupError::NoChange))
                         && pauses.polls_left() > 0 => {}
                 Err(why) => {
                     // If the deadline cut off the last request, report a timeout with the last known state.
@@ -89,7 +88,7 @@ impl ReplaceCommand {
         } else {
             pauses.time_left().clamp(REQUEST_TIMEOUT_MIN, REQUEST_TIMEOUT)
         };
-        self.nodes.replace_node(self.node, self.incarnation, timeout)
+        self.client.replace_node(self.node, self.incarnation, timeout)
     }
 }
 
@@ -97,13 +96,13 @@ impl ReplaceCommand {
 fn timeout_error(replacement: &Replacement) -> ChangeError {
     let text = format!(
         "the replacement is not finished; repeat the command to continue it:\n{}",
-        table(replacement)
+        replacement_table(replacement)
     );
     let json = serde_json::json!({ "reason": "late", "replacement": replacement });
     ChangeError { failure: Failure::unreachable(text), json }
 }
 
-fn table(replacement: &Replacement) -> String {
+fn replacement_table(replacement: &Replacement) -> String {
     let Replacement { node, incarnation, accepted, up, groups } = replacement;
     let state = match (accepted, up) {
         (true, true) => "let in",
@@ -137,7 +136,7 @@ mod tests {
         let group =
             |number, step, trouble| GroupReplacement { group: GroupId(number), step, trouble };
         let trouble = GroupRefusal {
-            reason: GroupReason::NoLeader,
+            reason: GroupError::NoLeader,
             message: "n3 led g2 last and cannot be reached".to_owned(),
             remedy: "ask again shortly".to_owned(),
         };
@@ -155,6 +154,6 @@ mod tests {
             g2    its old data still counts: n3 led g2 last and cannot be reached; ask again shortly
             g12   catching up
         "#]]
-        .assert_eq(&table(&replacement));
+        .assert_eq(&replacement_table(&replacement));
     }
 }

@@ -14,7 +14,7 @@ use sunstar_remote::asking::AdminError;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::force::{force_flag, is_forced};
-use super::watching::{CommandOutput, interval, show, watch_flag};
+use super::watching::{CommandOutput, show, watch_flag, watch_interval};
 
 const PLAN_HELP: &str = "\
 The cluster takes one step at a time: it repairs, spreads replicas over zones, and evens out bytes and
@@ -90,12 +90,12 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure>
     if let Some(PlacementOperation::Policy { leader_zone: Some(zone), .. }) = &change {
         check_zone_exists(zone, &master)?;
     }
-    Ok(show((name == "plan").then(|| interval(matches)).flatten(), || {
+    Ok(show((name == "plan").then(|| watch_interval(matches)).flatten(), || {
         let view = change.take().map_or_else(
             || master.placement(),
             |it| master.ensure(&it.force_if(is_forced(matches))),
         );
-        match view.and_then(|view| render(&master, &view, as_json)) {
+        match view.and_then(|view| render_plan(&master, &view, as_json)) {
             Ok(text) => CommandOutput { text, ..CommandOutput::default() },
             Err(why) => CommandOutput::from_error(&why, as_json),
         }
@@ -143,7 +143,7 @@ fn check_zone_exists(zone: &str, master: &MasterClient) -> Result<(), Failure> {
     {
         return Ok(());
     }
-    Err(Failure::failed(format!(
+    Err(Failure::general(format!(
         "no node is in a zone {zone:?}; `sunstar ctl nodes` lists the zones"
     )))
 }
@@ -159,7 +159,7 @@ pub(super) fn zone_risks(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<
     outlook.policy.zone_exposures_of(&groups, &down)
 }
 
-fn render(
+fn render_plan(
     master: &MasterClient,
     view: &PlacementView,
     as_json: bool,

@@ -8,17 +8,17 @@ use sunstar_base::GroupId;
 use sunstar_cli::is_json;
 use sunstar_cli::table::render;
 use sunstar_remote::master::MasterClient;
-use sunstar_remote::status::{NodeStatus, different_clusters, fetch};
+use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch};
 
-use super::watching::{CommandOutput, interval, show};
+use super::watching::{CommandOutput, show, watch_interval};
 
 /// Prints the status of the nodes in `--admin-addr`. Exit code 0: all are ready; 1: one is not ready; 3: one does not
 /// respond.
-pub(crate) fn status(matches: &ArgMatches) -> ExitCode {
+pub(crate) fn print_status(matches: &ArgMatches) -> ExitCode {
     let addresses = MasterClient::from_args(matches).addresses;
     let as_json = is_json(matches);
     let with_hash = matches.get_flag("hash");
-    show(interval(matches), || query_and_render(&addresses, with_hash, as_json))
+    show(watch_interval(matches), || query_and_render(&addresses, with_hash, as_json))
 }
 
 fn query_and_render(addresses: &[String], with_hash: bool, as_json: bool) -> CommandOutput {
@@ -29,14 +29,14 @@ fn query_and_render(addresses: &[String], with_hash: bool, as_json: bool) -> Com
             answers.iter().map(|(address, answer)| node_json(address, answer)).collect();
         format!("{}\n", json!({ "nodes": all }))
     } else {
-        table(&answers)
+        render_tables(&answers)
     };
     let code_of = |answer: &Result<NodeStatus, String>| match answer {
         Ok(status) => u8::from(!status.is_ready),
         Err(_) => 3,
     };
     let code = answers.iter().map(|(_, answer)| code_of(answer)).max().unwrap_or(0);
-    let error = different_clusters(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
+    let error = cluster_mismatch(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
     CommandOutput { text, code: code.max(u8::from(error.is_some())), error }
 }
 
@@ -49,8 +49,8 @@ fn node_json(address: &str, answer: &Result<NodeStatus, String>) -> Value {
     }
 }
 
-fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
-    let mut nodes = vec![row([
+fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
+    let mut nodes = vec![owned_row([
         "NODE",
         "READY",
         "CORES",
@@ -61,7 +61,7 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
         "STATE BYTES",
         "STALLS",
     ])];
-    let mut groups = vec![row([
+    let mut groups = vec![owned_row([
         "GROUP",
         "NODE",
         "ROLE",
@@ -73,7 +73,7 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
         "STATE HASH",
         "CORE",
     ])];
-    let mut lanes = vec![row([
+    let mut lanes = vec![owned_row([
         "LANE",
         "AS SEEN BY",
         "LEADER",
@@ -108,7 +108,7 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
     format!("{}{refused}{keys}\n{}{lanes}{errors}", render(&nodes), render(&groups))
 }
 
-/// Describes where keys are placed, according to the node with the newest shard map. `None` for older releases.
+/// Describes where keys are placed, according to the node with the newest shard map. `Deleted` for older releases.
 fn key_placement_note<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let newest = nodes.max_by_key(|status| status.json["epoch"].as_u64())?;
     Some(format!("\n{}\n", newest.json["keys"]["text"].as_str()?))
@@ -119,7 +119,7 @@ const CLOCK_SKEW_MAX_US: u64 = 10_000;
 
 type Row<const N: usize = 9> = [String; N];
 
-fn row<const N: usize>(texts: [&str; N]) -> Row<N> {
+fn owned_row<const N: usize>(texts: [&str; N]) -> Row<N> {
     texts.map(str::to_owned)
 }
 
@@ -179,7 +179,7 @@ fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
     [
         group_name(&group["group"]),
         format!("n{}", status.json["node"]),
-        role(group),
+        role_label(group),
         group["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
         number("term"),
         number("commit_index"),
@@ -210,7 +210,7 @@ pub(super) fn group_name(group: &Value) -> String {
     number.map_or_else(|| "-".to_owned(), |number| GroupId(number).to_string())
 }
 
-fn role(group: &Value) -> String {
+fn role_label(group: &Value) -> String {
     let role = group["role"].as_str().unwrap_or("-");
     let quarantined = group["quarantined"].as_bool() == Some(true);
     if quarantined { format!("{role}, quarantined") } else { role.to_owned() }
@@ -249,7 +249,7 @@ pub(crate) mod tests {
         };
         status.json["cores"][0]["groups"][1]["lanes"] = json!([lane(0, 2, 0), lane(1, 1, 12_000)]);
         let here = "a:1".to_owned();
-        let text = table(&[(&here, Ok(status))]);
+        let text = render_tables(&[(&here, Ok(status))]);
         let lanes: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("LANE")).collect();
         expect![[r#"
             LANE  AS SEEN BY  LEADER  FRONTIER           BEHIND BY MS  ENTRIES THAT WAIT
@@ -287,6 +287,6 @@ pub(crate) mod tests {
             g2     n1    follower  n2      2     4       3        1     -           0
             b:1: refused
         "#]]
-        .assert_eq(&table(&answers));
+        .assert_eq(&render_tables(&answers));
     }
 }

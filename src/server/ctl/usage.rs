@@ -12,7 +12,7 @@ use sunstar_placement::mebibytes;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::views::header_row;
-use super::watching::{CommandOutput, interval, show, watch_flag};
+use super::watching::{CommandOutput, show, watch_flag, watch_interval};
 
 /// The number of rows in the tables of hottest and largest slots.
 const TOP_N: usize = 5;
@@ -38,7 +38,7 @@ pub(super) fn command() -> Command {
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
     let runs = matches.get_one::<Vec<Run>>("slots");
-    show(interval(matches), || {
+    show(watch_interval(matches), || {
         let mut usage: Usage = match master.get("/usage") {
             Ok(usage) => usage,
             Err(why) => return CommandOutput::from_error(&why, as_json),
@@ -51,13 +51,13 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         let text = match runs {
             _ if as_json => format!("{}\n", serde_json::to_string(&usage).expect("plain data")),
             Some(_) => slot_table(&usage, "SLOT", |slot| Some(u64::from(!slot.0)), usize::MAX),
-            None => summary(&usage),
+            None => render_summary(&usage),
         };
         CommandOutput { text, ..CommandOutput::default() }
     })
 }
 
-fn summary(usage: &Usage) -> String {
+fn render_summary(usage: &Usage) -> String {
     let groups = usage.groups.iter().filter(|it| !it.slots.is_empty()).map(|group| {
         let (bytes, commands) = group.totals();
         vec![group.group.to_string(), mebibytes(bytes), commands.to_string()]
@@ -69,11 +69,11 @@ fn summary(usage: &Usage) -> String {
         vec![it.amount.to_string(), it.slot.to_string(), database, format!("\"{}\"", it.key)]
     };
     let tables = [
-        table(&["GROUP", "BYTES", "COMMANDS/S"], groups),
+        render_table(&["GROUP", "BYTES", "COMMANDS/S"], groups),
         slot_table(usage, "HOTTEST SLOTS", |slot| Some(slot.2).filter(|&it| it > 0), TOP_N),
         slot_table(usage, "LARGEST SLOTS", |slot| Some(slot.1).filter(|&it| it > 0), TOP_N),
-        table(&["COMMANDS/S", "SLOT", "HOTTEST KEYS"], usage.hottest.iter().map(hot)),
-        table(&["BYTES", "SLOT", "DB", "LARGEST KEYS"], usage.largest.iter().map(large)),
+        render_table(&["COMMANDS/S", "SLOT", "HOTTEST KEYS"], usage.hottest.iter().map(hot)),
+        render_table(&["BYTES", "SLOT", "DB", "LARGEST KEYS"], usage.largest.iter().map(large)),
     ];
     let tables: Vec<_> = tables.into_iter().filter(|it| !it.is_empty()).collect();
     if tables.is_empty() {
@@ -97,11 +97,11 @@ fn slot_table(
     let rows = ranked.into_iter().take(count).map(|(_, (slot, bytes, commands), group)| {
         vec![slot.to_string(), group.to_string(), bytes.to_string(), per_second(commands)]
     });
-    table(&[title, "GROUP", "BYTES", "COMMANDS/S"], rows)
+    render_table(&[title, "GROUP", "BYTES", "COMMANDS/S"], rows)
 }
 
 /// Renders a table, or an empty string if there are no rows.
-fn table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+fn render_table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let rows: Vec<_> = [header_row(headings)].into_iter().chain(rows).collect();
     if rows.len() > 1 { render(&rows) } else { String::new() }
 }

@@ -18,7 +18,7 @@ use super::outcome::ChangeError;
 
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(12);
 
-pub(super) fn user(command: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+pub(super) fn run_user_command(command: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let name = || matches.get_one::<String>("name").expect("required").clone();
     let operation = match command {
         "set" => Some(UserOperation::Set { name: name(), rules: acl_rules(matches)? }),
@@ -49,7 +49,7 @@ fn acl_rules(matches: &ArgMatches) -> Result<Vec<String>, Failure> {
     }
     if let Some(file) = matches.get_one::<String>("new-password-file") {
         let password = read_password(Some(Path::new(file))).map_err(Failure::usage)?;
-        rules.extend(password.map(|it| format!("#{}", Digest::of(&it).to_hex().escape_ascii())));
+        rules.extend(password.map(|it| format!("#{}", Digest::new(&it).to_hex().escape_ascii())));
     }
     Ok(rules)
 }

@@ -14,7 +14,7 @@ use sunstar_placement::{FIRST_EPOCH, Policy};
 use sunstar_remote::asking::AdminError;
 use sunstar_remote::master::MasterClient;
 
-use super::watching::{CommandOutput, interval, show};
+use super::watching::{CommandOutput, show, watch_interval};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ViewKind {
@@ -30,14 +30,12 @@ pub(crate) struct ViewCommand {
     kind: ViewKind,
     master: MasterClient,
     query: PlacementOperation,
-    /// How many epochs to list.
-    epochs: usize,
+    epoch_count: usize,
     as_json: bool,
     interval: Option<Duration>,
 }
 
 impl ViewCommand {
-    /// Parses the arguments of the `ctl` subcommand `name`.
     pub(crate) fn parse(name: &str, matches: &ArgMatches) -> Self {
         let kind = match name {
             "nodes" => ViewKind::Nodes,
@@ -54,7 +52,7 @@ impl ViewCommand {
         };
         let as_json = is_json(matches);
         let master = MasterClient::from_args(matches);
-        Self { kind, master, query, epochs: last, as_json, interval: interval(matches) }
+        Self { kind, master, query, epoch_count: last, as_json, interval: watch_interval(matches) }
     }
 
     /// Queries the shard master and prints the response. Exits with 0 if the query succeeds.
@@ -70,18 +68,17 @@ impl ViewCommand {
         let liveness = || self.master.liveness().unwrap_or_default();
         let text = match (self.kind, self.as_json) {
             (ViewKind::Nodes, true) => nodes_json(&view, &liveness()),
-            (_, true) => json(&view),
+            (_, true) => render_json(&view),
             (ViewKind::Nodes, false) => nodes_table(&view, &liveness()),
             (ViewKind::Groups, false) => groups_table(&view),
             (ViewKind::Shards, false) => shards_table(&view),
-            (ViewKind::Epochs, false) => epochs_table(&view, self.epochs),
+            (ViewKind::Epochs, false) => epochs_table(&view, self.epoch_count),
         };
         Ok(CommandOutput { text, ..CommandOutput::default() })
     }
 }
 
-/// Serializes the shard master's whole response.
-fn json(view: &PlacementView) -> String {
+fn render_json(view: &PlacementView) -> String {
     let text = serde_json::to_string(view).expect("a view is plain data");
     format!("{text}\n")
 }
@@ -150,7 +147,6 @@ fn node_state(node: NodeId, is_draining: bool, policy: &Policy) -> &'static str 
     }
 }
 
-/// Renders the table of groups, with each group's migration progress.
 pub(super) fn groups_table(view: &PlacementView) -> String {
     let mut rows = vec![header_row(&[
         "GROUP", "STATE", "SLOTS", "MEMBERS", "TO LEAD", "EPOCH", "ARRIVING", "LEAVING",
@@ -297,13 +293,11 @@ pub(super) fn all_groups(view: &PlacementView) -> impl Iterator<Item = &GroupPla
     std::iter::once(&view.meta).chain(&view.groups)
 }
 
-/// Iterates over the IDs of all lanes of a group.
 pub(super) fn lane_ids(placed: &GroupPlacement) -> impl Iterator<Item = GroupId> + use<> {
     let (group, others) = (placed.group, placed.other_leaders.len());
     (0..GroupId::LANES_MAX).map(move |lane| group.with_lane(lane)).take(1 + others)
 }
 
-/// Returns the preferred leader of each of a group's lanes.
 fn preferred_leaders(group: &GroupPlacement) -> Vec<NodeId> {
     std::iter::once(group.preferred_leader).chain(group.other_leaders.iter().copied()).collect()
 }

@@ -8,14 +8,11 @@ use clap::{Arg, ArgMatches};
 use sunstar_cli::duration_flag;
 use sunstar_remote::asking::AdminError;
 
-/// A command's rendered output and exit code.
 #[derive(Debug, Default)]
 pub(crate) struct CommandOutput {
     /// The text for standard output.
     pub(crate) text: String,
-    /// The message for standard error, if any.
     pub(crate) error: Option<String>,
-    /// The exit code.
     pub(crate) code: u8,
 }
 
@@ -27,7 +24,6 @@ impl CommandOutput {
     }
 }
 
-/// Returns the `--watch` flag.
 pub(super) fn watch_flag() -> Arg {
     duration_flag("watch")
         .num_args(0..=1)
@@ -36,8 +32,7 @@ pub(super) fn watch_flag() -> Arg {
         .help("Refresh at this interval (default 2) until interrupted")
 }
 
-/// Returns the refresh interval if `--watch` was given.
-pub(crate) fn interval(matches: &ArgMatches) -> Option<Duration> {
+pub(crate) fn watch_interval(matches: &ArgMatches) -> Option<Duration> {
     matches.get_one::<u64>("watch").map(|&seconds| Duration::from_secs(seconds.max(1)))
 }
 
@@ -60,12 +55,12 @@ pub(crate) fn show(every: Option<Duration>, mut look: impl FnMut() -> CommandOut
             eprintln!("sunstar: {trouble}");
         }
         let Some(every) = every.filter(|_| is_read) else { return ExitCode::from(code) };
-        pause(every);
+        sleep(every);
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "somebody watches, and wants to see it now and then")]
-fn pause(time: Duration) {
+fn sleep(time: Duration) {
     std::thread::sleep(time);
 }
 

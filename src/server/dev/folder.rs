@@ -10,7 +10,7 @@ use tempfile::TempDir;
 pub(crate) struct Folder {
     path: PathBuf,
     /// The guard that deletes a temporary folder when dropped.
-    temporary: Option<TempDir>,
+    temp_dir: Option<TempDir>,
 }
 
 impl Folder {
@@ -25,7 +25,7 @@ impl Folder {
                 path.display()
             ))
         })?;
-        Ok(Self { path: path.canonicalize()?, temporary: None })
+        Ok(Self { path: path.canonicalize()?, temp_dir: None })
     }
 
     /// Creates a folder in the first standard location that is writable and on a disk, which nodes require. The folder
@@ -50,9 +50,9 @@ impl Folder {
         };
         let path = made.path().canonicalize()?;
         if keep {
-            return Ok(Self { path: made.keep().canonicalize()?, temporary: None });
+            return Ok(Self { path: made.keep().canonicalize()?, temp_dir: None });
         }
-        Ok(Self { path, temporary: Some(made) })
+        Ok(Self { path, temp_dir: Some(made) })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -61,7 +61,7 @@ impl Folder {
 
     /// Returns whether the folder is removed on drop.
     pub(crate) fn is_temporary(&self) -> bool {
-        self.temporary.is_some()
+        self.temp_dir.is_some()
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) fn run_benchmark(
         eprintln!("{progress}");
         !interrupt.wait(SIGNAL_POLL_TIMEOUT)
     });
-    let report = report.map_err(Failure::failed)?;
+    let report = report.map_err(Failure::general)?;
     if options.json {
         println!("{}", serde_json::to_string(&report).expect("a report is plain"));
     } else {
@@ -47,7 +47,7 @@ pub(crate) fn delete_keys(
 ) -> Result<(), Box<dyn Error>> {
     let mut client = Client::connect(targets, client::Options::default())?;
     let keys: Vec<_> =
-        (0..LoadOptions::default().keys).map(|it| format!("load-{it:011}")).collect();
+        (0..LoadOptions::default().key_count).map(|it| format!("load-{it:011}")).collect();
     for batch in keys.chunks(DELETES_IN_FLIGHT_MAX) {
         if interrupt.wait_for_new_signal(SIGNAL_POLL_TIMEOUT) {
             return Err("stopped by a signal".into());
@@ -69,7 +69,7 @@ pub(super) const SIGNAL_POLL_TIMEOUT: Duration = Duration::from_micros(1);
 fn load_options(targets: Vec<String>, options: &Options) -> LoadOptions {
     LoadOptions {
         targets,
-        workload: workload(&options.workload),
+        workload: parse_workload(&options.workload),
         connections: options.connections.min(options.in_flight),
         in_flight: options.in_flight,
         duration: Micros::from_secs(options.duration_s),
@@ -78,7 +78,7 @@ fn load_options(targets: Vec<String>, options: &Options) -> LoadOptions {
     }
 }
 
-fn workload(name: &str) -> Workload {
+fn parse_workload(name: &str) -> Workload {
     match name {
         "put" => Workload::Put,
         "append" => Workload::Append,

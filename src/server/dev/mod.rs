@@ -40,15 +40,15 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     if let Some(cpus) = &options.cpuset {
         apply_cpuset(cpus).map_err(|cause| Failure::usage(format!("--cpuset {cpus}: {cause}")))?;
     }
-    let mut interrupt = Interrupt::listen().map_err(Failure::failed)?;
+    let mut interrupt = Interrupt::listen().map_err(Failure::general)?;
     let folder = match &options.dir {
         Some(path) => Folder::open_or_create(path.as_ref()),
         None => Folder::temporary(options.keep),
     }
-    .map_err(Failure::failed)?;
+    .map_err(Failure::general)?;
     let mut nodes = Vec::new();
     let done = run_cluster(&folder, options, &mut nodes, &mut interrupt);
-    node::stop(&mut nodes, &mut interrupt);
+    node::stop_nodes(&mut nodes, &mut interrupt);
     if !folder.is_temporary() && done.is_ok() {
         eprintln!(
             "The data is kept in {0}; restart the cluster with `sunstar dev --dir {0}`.",
@@ -63,7 +63,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 /// Keeps this process on the listed CPUs. The nodes inherit them.
 fn apply_cpuset(list: &str) -> Result<(), String> {
     let (machine, cpus) = (Machine::detect(), cpu_list::parse(list)?);
-    machine.check_allowed(&cpus)?;
+    machine.check_cpus_allowed(&cpus)?;
     machine.set_affinity(&cpus)
 }
 
@@ -74,7 +74,7 @@ fn run_cluster(
     interrupt: &mut Interrupt,
 ) -> Result<ExitCode, Failure> {
     for plan in plan::plan(folder.path(), options)? {
-        nodes.push(Node::start(plan, options.io_backend.as_deref()).map_err(Failure::failed)?);
+        nodes.push(Node::start(plan, options.io_backend.as_deref()).map_err(Failure::general)?);
     }
     await_ready(nodes, interrupt)?;
     print_addresses(nodes, folder);
@@ -101,7 +101,7 @@ fn await_ready(nodes: &mut [Node], interrupt: &mut Interrupt) -> Result<(), Fail
     for _ in 0..READY_POLLS_MAX {
         for node in nodes.iter_mut() {
             if let Some(end) = node.take_exit_status() {
-                return Err(Failure::failed(format!(
+                return Err(Failure::general(format!(
                     "{} ended before it was ready ({end}); the end of {}:\n{}",
                     node.plan.id,
                     node.log_path.display(),
@@ -114,10 +114,10 @@ fn await_ready(nodes: &mut [Node], interrupt: &mut Interrupt) -> Result<(), Fail
             return Ok(());
         }
         if interrupt.wait(READY_POLL_INTERVAL) {
-            return Err(Failure::failed("stopped by a signal"));
+            return Err(Failure::general("stopped by a signal"));
         }
     }
-    Err(Failure::failed(format!("not ready after a minute: {}", last.join("; "))))
+    Err(Failure::general(format!("not ready after a minute: {}", last.join("; "))))
 }
 
 /// Returns why `node` is not ready, or `None` if it is.

@@ -15,7 +15,6 @@ use crate::base::NodeId;
 use crate::server::config::settings::SETTINGS;
 use crate::server::node::start::EXIT_WITH_PARENT;
 
-/// A node as a child process.
 pub(crate) struct Node {
     pub(crate) plan: NodePlan,
     /// The file that receives the node's standard output and standard error.
@@ -27,7 +26,6 @@ pub(crate) struct Node {
 /// A node's files and addresses.
 pub(crate) struct NodePlan {
     pub(crate) id: NodeId,
-    /// The listen address for native clients.
     pub(crate) client_address: String,
     pub(crate) admin_address: String,
     /// The address for Redis clients that expect a single server. A reused folder's configuration may have none.
@@ -94,7 +92,7 @@ impl Node {
 }
 
 /// Sends SIGTERM to all nodes, and kills any that are still running after ten seconds or another signal.
-pub(crate) fn stop(nodes: &mut [Node], interrupt: &mut Interrupt) {
+pub(crate) fn stop_nodes(nodes: &mut [Node], interrupt: &mut Interrupt) {
     for node in nodes.iter() {
         node.send_sigterm();
     }

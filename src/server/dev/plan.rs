@@ -23,7 +23,6 @@ pub(crate) const NODE_COUNT: u16 = 3;
 /// The default client port of `sunstar start`, `put` and `get`. The default admin port is two higher.
 const DEFAULT_CLIENT_PORT: u16 = 7_400;
 
-/// The standard Redis port.
 const REDIS_PORT: u16 = 6_379;
 
 /// The first port for the second kind of Redis listener (plain or cluster), if the first kind uses [`REDIS_PORT`].
@@ -40,16 +39,16 @@ pub(crate) fn plan(folder: &Path, options: &Options) -> Result<Vec<NodePlan>, Fa
     let ids: Vec<NodeId> = (1..=u64::from(NODE_COUNT)).map(NodeId).collect();
     let is_new = ids.iter().all(|&id| !config_path(folder, id).exists());
     if is_new {
-        write_all(folder, &ids, options)?;
+        write_config_files(folder, &ids, options)?;
     }
-    ids.iter().map(|&id| read(folder, id, options)).collect()
+    ids.iter().map(|&id| read_node_plan(folder, id, options)).collect()
 }
 
 fn config_path(folder: &Path, id: NodeId) -> PathBuf {
     folder.join(format!("{id}.toml"))
 }
 
-fn read(folder: &Path, id: NodeId, options: &Options) -> Result<NodePlan, Failure> {
+fn read_node_plan(folder: &Path, id: NodeId, options: &Options) -> Result<NodePlan, Failure> {
     let path = config_path(folder, id);
     let mut layers = Layers::new();
     add_file(&mut layers, &path)?;
@@ -78,7 +77,7 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<NodePlan, Failur
     let (resp, plain) =
         (settings.resp_addr.first().copied(), settings.resp_plain_addr.first().copied());
     let (resp_plain_addr, resp_cluster_addr) =
-        if settings.resp.forwards_commands { (resp.or(plain), None) } else { (plain, resp) };
+        if settings.resp_config.forwards_commands { (resp.or(plain), None) } else { (plain, resp) };
     let named_port = options.resp_port.unwrap_or(REDIS_PORT);
     let redirects_there = resp_cluster_addr.is_some_and(|address| address.port() == named_port);
     if options.resp_forward && (resp_plain_addr.is_none() || redirects_there) {
@@ -100,7 +99,7 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<NodePlan, Failur
     })
 }
 
-fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Failure> {
+fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Failure> {
     let first = match options.base_port {
         Some(port) if port > u16::MAX - NODE_COUNT * (PORTS_PER_NODE + 1) => {
             return Err(Failure::usage(format!(
@@ -122,7 +121,7 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
     let resp = resp_ports(options, first + NODE_COUNT * PORTS_PER_NODE);
     let second = second_resp_ports(first, resp)?;
     let (plain, cluster) = if options.resp_forward { (resp, second) } else { (second, resp) };
-    let memory = Machine::detect().memory / 2 / u64::from(NODE_COUNT);
+    let memory = Machine::detect().memory_bytes / 2 / u64::from(NODE_COUNT);
     for (position, node) in (0..).zip(&nodes) {
         let ports = ExtraPorts {
             admin: addresses(position) + 2,
@@ -132,7 +131,7 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
         let text = config_text(folder, node, ports, &nodes, options, memory);
         let path = config_path(folder, node.id);
         fs::write(&path, text)
-            .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
+            .map_err(|error| Failure::general(format!("{}: {error}", path.display())))?;
     }
     Ok(())
 }
@@ -145,7 +144,7 @@ fn base_port(options: &Options) -> Result<u16, Failure> {
     if wants_usual && (DEFAULT_CLIENT_PORT..DEFAULT_CLIENT_PORT + count).all(ports::is_free) {
         return Ok(DEFAULT_CLIENT_PORT);
     }
-    let first = ports::find_free_range(count, &[]).map_err(Failure::failed)?;
+    let first = ports::find_free_range(count, &[]).map_err(Failure::general)?;
     if wants_usual {
         eprintln!(
             "Port {DEFAULT_CLIENT_PORT} or one of the next is in use, so the nodes' ports begin at {first}: give `put` and `get` \
@@ -178,7 +177,7 @@ fn second_resp_ports(base: u16, resp: u16) -> Result<u16, Failure> {
     if resp == REDIS_PORT && (SECOND_REDIS_PORT..SECOND_REDIS_PORT + NODE_COUNT).all(is_available) {
         return Ok(SECOND_REDIS_PORT);
     }
-    ports::find_free_range(NODE_COUNT, &[own, resp..resp + NODE_COUNT]).map_err(Failure::failed)
+    ports::find_free_range(NODE_COUNT, &[own, resp..resp + NODE_COUNT]).map_err(Failure::general)
 }
 
 /// A node's admin and Redis ports, which `initial_nodes` does not list.
@@ -223,7 +222,7 @@ fn config_text(
 mod tests {
     use super::*;
 
-    fn options(smp: u64) -> Options {
+    fn test_options(smp: u64) -> Options {
         let (base_port, resp_port) = (Some(20_000), Some(20_100));
         Options { base_port, resp_port, smp, ..Options::default() }
     }
@@ -231,22 +230,23 @@ mod tests {
     #[test]
     fn existing_config_files_are_reused() {
         let folder = tempfile::tempdir().expect("made");
-        let first = plan(folder.path(), &options(2)).expect("planned");
+        let first = plan(folder.path(), &test_options(2)).expect("planned");
         assert_eq!(first[2].client_address, "127.0.0.1:20006");
         assert_eq!(first[2].admin_address, "127.0.0.1:20008");
         assert_eq!(first[2].resp_cluster_addr, "127.0.0.1:20102".parse().ok());
-        let elsewhere = Options { base_port: Some(30_000), ..options(2) };
+        let elsewhere = Options { base_port: Some(30_000), ..test_options(2) };
         let again = plan(folder.path(), &elsewhere).expect("read");
         assert_eq!(again[0].client_address, first[0].client_address);
-        let forwarding = plan(folder.path(), &Options { resp_forward: true, ..options(2) });
+        let forwarding = plan(folder.path(), &Options { resp_forward: true, ..test_options(2) });
         assert!(forwarding.is_err_and(|error| error.text.contains("without --resp-forward")));
     }
 
     #[test]
     fn resp_forward_serves_non_cluster_clients_at_resp_port() {
         let folder = tempfile::tempdir().expect("a folder");
-        let with =
-            |groups| plan(folder.path(), &Options { groups, resp_forward: true, ..options(1) });
+        let with = |groups| {
+            plan(folder.path(), &Options { groups, resp_forward: true, ..test_options(1) })
+        };
         let first = &with(None).expect("read")[0];
         assert_eq!(first.resp_plain_addr, "127.0.0.1:20100".parse().ok());
         assert!(first.resp_cluster_addr.is_some());
@@ -256,7 +256,8 @@ mod tests {
     fn explicit_group_count_disables_auto_placement() {
         for (groups, gathers) in [(None, true), (Some(3), false)] {
             let (folder, mut layers) = (tempfile::tempdir().expect("made"), Layers::new());
-            let plans = plan(folder.path(), &Options { groups, ..options(1) }).expect("planned");
+            let plans =
+                plan(folder.path(), &Options { groups, ..test_options(1) }).expect("planned");
             add_file(&mut layers, &plans[0].config_path).expect("written");
             let config = Config::from_layers(&layers, &Machine::detect()).expect("valid");
             assert_eq!(config.settings.node.auto_placement, gathers);
@@ -266,7 +267,7 @@ mod tests {
     #[test]
     fn reused_folder_rejects_a_different_group_count() {
         let folder = tempfile::tempdir().expect("made");
-        let with = |groups| plan(folder.path(), &Options { groups, ..options(1) });
+        let with = |groups| plan(folder.path(), &Options { groups, ..test_options(1) });
         assert!(with(Some(1)).is_ok() && with(None).is_ok());
         assert!(with(Some(3)).is_err_and(|error| error.text.contains("was made for --groups 1")));
     }
@@ -274,7 +275,7 @@ mod tests {
     #[test]
     fn reused_folder_rejects_a_different_lane_count() {
         let folder = tempfile::tempdir().expect("made");
-        let with = |lanes| plan(folder.path(), &Options { lanes, ..options(1) });
+        let with = |lanes| plan(folder.path(), &Options { lanes, ..test_options(1) });
         assert!(with(Some(3)).is_ok() && with(None).is_ok());
         assert!(with(Some(1)).is_err_and(|error| error.text.contains("was made for --lanes 3")));
     }
@@ -292,8 +293,8 @@ mod tests {
     #[test]
     fn reused_folder_rejects_a_different_core_count() {
         let folder = tempfile::tempdir().expect("made");
-        plan(folder.path(), &options(1)).expect("planned");
-        let error = plan(folder.path(), &options(2)).err().expect("refused");
+        plan(folder.path(), &test_options(1)).expect("planned");
+        let error = plan(folder.path(), &test_options(2)).err().expect("refused");
         assert!(error.text.contains("was made for --smp 1"), "{}", error.text);
     }
 }

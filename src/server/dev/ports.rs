@@ -35,7 +35,7 @@ pub(crate) fn is_free(port: u16) -> bool {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
-/// The search offset per process ID. It exceeds a cluster's port count, so concurrent processes try different ports.
+/// The stride between the ports at which processes start searching. It exceeds the ports that one cluster needs.
 const PORTS_PER_PROCESS: u32 = 16;
 
 const PORT_MIN: u16 = 10_000;

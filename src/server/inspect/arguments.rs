@@ -57,11 +57,7 @@ fn subcommand(name: &'static str, about: &'static str) -> Command {
     Command::new(name).about(about).arg(path).arg(output_flag())
 }
 
-/// The ID of the argument that names the data directory or file.
 pub(super) const PATH_ARG: &str = "path";
-/// The ID of the `--core` filter.
 pub(super) const CORE_ARG: &str = "core";
-/// The ID of the `--group` filter.
 pub(super) const GROUP_ARG: &str = "group";
-/// The ID of the `--entries` flag, which lists individual log entries.
 pub(super) const ENTRIES_ARG: &str = "entries";

@@ -12,14 +12,12 @@ use crate::base::{CoreId, GroupId, Index};
 use crate::io::{core_root, parse_segment_name, parse_snapshot_name};
 use crate::wal::{BLOCK, SegmentId, Superblock};
 
-/// Selects which cores, groups and details to show.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Filter {
     /// The only core to show, or `None` for all.
     pub(super) core: Option<u16>,
     /// The only group to show, or `None` for all.
     pub(super) group: Option<GroupId>,
-    /// Whether entries are listed one by one.
     pub(super) show_entries: bool,
 }
 
@@ -30,14 +28,12 @@ pub(super) struct Location {
     is_file: bool,
 }
 
-/// One core's directory.
 #[derive(Debug)]
 pub(super) struct CoreDirectory {
     /// The directory's name, such as `core-0`.
     pub(super) name: String,
     pub(super) core: CoreId,
     pub(super) path: PathBuf,
-    /// The paths of the log segment files, by segment ID.
     pub(super) segments: BTreeMap<SegmentId, PathBuf>,
     /// The paths of the snapshot files, by group and log index.
     pub(super) snapshots: BTreeMap<(GroupId, Index), PathBuf>,
@@ -54,7 +50,7 @@ impl Location {
     }
 
     /// Returns the path if the location is a single file.
-    pub(super) fn file(&self) -> Option<&Path> {
+    pub(super) fn single_file(&self) -> Option<&Path> {
         self.is_file.then_some(&self.path)
     }
 
@@ -62,12 +58,10 @@ impl Location {
         if self.is_file { self.path.clone() } else { self.path.join("superblock") }
     }
 
-    /// Returns the path of the shard map file.
     pub(super) fn map_path(&self) -> PathBuf {
         if self.is_file { self.path.clone() } else { self.path.join("map") }
     }
 
-    /// Returns the decoded superblock, if it is readable.
     pub(super) fn read_superblock(&self) -> Option<Superblock> {
         let mut bytes = fs::read(self.path.join("superblock")).ok()?;
         bytes.resize(2 * BLOCK, 0);
@@ -123,7 +117,6 @@ impl CoreDirectory {
         Ok(Self { name, path: path.into(), core, segments, snapshots })
     }
 
-    /// The newest snapshot of each group.
     pub(super) fn newest_snapshots(&self) -> BTreeMap<GroupId, &Path> {
         self.snapshots.iter().map(|((group, _), path)| (*group, path.as_path())).collect()
     }

@@ -15,8 +15,8 @@ use crate::wal::{
 
 /// A core's log: its raw contents, and the result of recovery.
 pub(super) struct CoreLog {
-    pub(super) view: LogView,
-    pub(super) recovered: Result<Recovered, LogError>,
+    pub(super) parsed_log: LogView,
+    pub(super) recovery_result: Result<Recovered, LogError>,
     /// The recorded end of the log. `None` without a superblock, which is needed to validate it.
     end_mark: Option<EndMark>,
     /// The errors for which individual segment files were excluded from the log.
@@ -24,8 +24,8 @@ pub(super) struct CoreLog {
 }
 
 /// Builds the report for the logs of all selected cores, or for one segment file.
-pub(super) fn report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
-    if let Some(path) = location.file() {
+pub(super) fn build_report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
+    if let Some(path) = location.single_file() {
         let segment = parse_segment_name(&file_name(path)).unwrap_or_default();
         let mut view = LogView::default();
         view.push(SegmentView::parse(segment, &read_file(path)?));
@@ -35,8 +35,8 @@ pub(super) fn report(location: &Location, wanted: &Filter) -> Result<Report, Fai
     let mut sections = Vec::new();
     for core in location.cores(wanted)? {
         let log = CoreLog::read(&core, superblock.as_ref())?;
-        sections.push(summary(&core.name, &log, wanted));
-        sections.extend(segment_sections(&log.view, &format!("{}/", core.name), wanted));
+        sections.push(recovery_summary(&core.name, &log, wanted));
+        sections.extend(segment_sections(&log.parsed_log, &format!("{}/", core.name), wanted));
     }
     Ok(Report { sections })
 }
@@ -53,14 +53,15 @@ impl CoreLog {
         // Read the end mark first. Otherwise a running node could advance it past the segments already read.
         let mark = superblock.map(|it| read_end_mark(&core.path, it.log_config(core.core)));
         let mark = mark.transpose().map_err(read_error(&core.path.join(EndMark::FILE_NAME)))?;
-        let mut view = LogView::default();
+        let mut parsed_log = LogView::default();
         let mut bytes_max = 0;
         for (&segment, path) in &core.segments {
             let bytes = read_file(path)?;
             bytes_max = bytes_max.max(bytes.len() as u64);
-            view.push(SegmentView::parse(segment, &bytes));
+            parsed_log.push(SegmentView::parse(segment, &bytes));
         }
-        let first = view.segments.iter().find_map(header).map(|header| header.identity);
+        let first =
+            parsed_log.segments.iter().find_map(segment_header).map(|header| header.identity);
         let identity = first.unwrap_or_default();
         let config = superblock
             .map_or(LogConfig { identity, segment_bytes: bytes_max, seed: 0 }, |superblock| {
@@ -69,13 +70,13 @@ impl CoreLog {
         let recovery = mark
             .as_ref()
             .map_or_else(|| Recovery::new(config), |mark| Recovery::with_end_mark(config, mark));
-        let (recovered, segment_errors) = recover(core, &view, recovery)?;
-        Ok(Self { view, recovered, end_mark: mark, segment_errors })
+        let (recovery_result, segment_errors) = run_log_recovery(core, &parsed_log, recovery)?;
+        Ok(Self { parsed_log, recovery_result, end_mark: mark, segment_errors })
     }
 }
 
 /// Runs log recovery on the segment files, as a starting node would.
-fn recover(
+fn run_log_recovery(
     core: &CoreDirectory,
     view: &LogView,
     mut recovery: Recovery,
@@ -90,7 +91,7 @@ fn recover(
     refused.extend(feed_segments(core, &mut recovery, &readable)?);
     if let Some(mut second) = recovery.salvage_pass() {
         for segment in &view.segments {
-            // Ignore errors, because the first pass has already recorded them.
+            // Ignore errors, because the first recovery pass has already recorded them.
             _ = second.inspect_header(segment.id, &read_file(&core.segments[&segment.id])?);
         }
         _ = feed_segments(core, &mut second, &readable)?;
@@ -112,16 +113,15 @@ fn feed_segments(
     Ok(refused)
 }
 
-fn header(segment: &SegmentView) -> Option<HeaderView> {
+fn segment_header(segment: &SegmentView) -> Option<HeaderView> {
     segment.header.as_ref().ok().copied().flatten()
 }
 
-/// Summarizes the result of recovering a core's log.
-fn summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
+fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
     let mut part = Section::new(format!("{name}: the log"));
-    part.add_field("segments", log.view.segments.len());
-    part.add_field("start", log.view.log_start().0);
-    part.add_field("durable_upto", log.view.durable_upto().0);
+    part.add_field("segments", log.parsed_log.segments.len());
+    part.add_field("start", log.parsed_log.log_start().0);
+    part.add_field("durable_upto", log.parsed_log.durable_upto().0);
     if let Some(batch) =
         log.end_mark.as_ref().map(EndMark::durable_batch).filter(|batch| batch.0 > 0)
     {
@@ -133,7 +133,7 @@ fn summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
     for error in &log.segment_errors {
         part.add_damage(error);
     }
-    match &log.recovered {
+    match &log.recovery_result {
         Ok(recovered) => {
             part.add_field("end", recovered.last_batch().0);
             part.add_field("batches", recovered.batch_count);
@@ -219,7 +219,7 @@ fn add_header_fields(part: &mut Section, header: &HeaderView) {
     part.add_field("incarnation", format!("{:016x}", incarnation.0));
     part.add_field("core", core.0);
     part.add_field("order", header.sequence);
-    part.add_field("run", header.run_number);
+    part.add_field("run", header.process_run);
     part.add_field("salt", format!("{:016x}", header.salt));
     part.add_field("first_batch", header.first_batch.0);
 }
@@ -239,7 +239,7 @@ fn batch_row(view: &LogView, batch: &BatchView) -> Vec<Value> {
         batch.number.0.into(),
         batch.offset.into(),
         batch.bytes.into(),
-        batch.run_number.into(),
+        batch.process_run.into(),
         batch.durable_upto.0.into(),
         batch.log_start.0.into(),
         batch.records.len().into(),

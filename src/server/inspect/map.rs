@@ -9,8 +9,7 @@ use crate::io::StoredMap;
 use crate::placement::{GroupInfo, NodeInfo};
 use crate::wal::MapFile;
 
-/// Builds the report for the shard map file.
-pub(super) fn report(location: &Location) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &Location) -> Result<Report, Failure> {
     let path = location.map_path();
     if !path.exists() {
         return Err(Failure::usage(format!(
@@ -24,13 +23,13 @@ pub(super) fn report(location: &Location) -> Result<Report, Failure> {
     part.add_field("bytes", bytes.len());
     part.add_field("checksum", MapFile::checksum(&bytes).map(|checksum| format!("{checksum:08x}")));
     match StoredMap::decode(&bytes) {
-        Ok(kept) => describe(&kept, &mut part),
+        Ok(kept) => describe_shard_map(&kept, &mut part),
         Err(error) => part.add_damage(&error),
     }
     Ok(Report { sections: vec![part] })
 }
 
-fn describe(kept: &StoredMap, part: &mut Section) {
+fn describe_shard_map(kept: &StoredMap, part: &mut Section) {
     let map = &kept.map;
     part.add_field("cluster", format!("{:016x}", kept.cluster.0));
     part.add_field("epoch", map.epoch);

@@ -33,7 +33,6 @@ use crate::base::GroupId;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
 
-/// Runs the `inspect` subcommand `name` and prints its report.
 pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let path = matches.get_one::<String>(PATH_ARG).expect("required");
     let flag = |name| matches.try_get_one::<bool>(name).ok().flatten() == Some(&true);
@@ -56,11 +55,11 @@ pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
 
 fn build_report(name: &str, location: &Location, wanted: &Filter) -> Result<Report, Failure> {
     match name {
-        "superblock" => superblock::report(location),
-        "map" => map::report(location),
-        "log" => log::report(location, wanted),
-        "snapshot" => snapshot::report(location, wanted),
-        "sessions" => sessions::report(location, wanted),
+        "superblock" => superblock::build_report(location),
+        "map" => map::build_report(location),
+        "log" => log::build_report(location, wanted),
+        "snapshot" => snapshot::build_report(location, wanted),
+        "sessions" => sessions::build_report(location, wanted),
         _ => unreachable!("every command is matched above"),
     }
 }

@@ -5,10 +5,8 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value, json};
 use sunstar_cli::table::render;
 
-/// The result of an inspection.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// The report's sections, in display order.
     pub(super) sections: Vec<Section>,
 }
 
@@ -25,23 +23,19 @@ pub(super) struct Section {
     notes: Vec<String>,
 }
 
-/// Rows of values under the names of their columns.
 #[derive(Debug)]
 pub(super) struct Table {
     /// The table's JSON key, a plural noun such as `batches`.
     pub(super) name: &'static str,
     pub(super) columns: &'static [&'static str],
-    /// The rows, each with one value per column.
     pub(super) rows: Vec<Vec<Value>>,
 }
 
 impl Report {
-    /// Returns whether no damage was found.
     pub(super) fn is_intact(&self) -> bool {
         self.sections.iter().all(|part| part.damage.is_empty())
     }
 
-    /// Renders the report as one JSON object.
     pub(super) fn to_json(&self, path: &str) -> String {
         let parts: Vec<Value> = self.sections.iter().map(Section::json).collect();
         format!("{}\n", json!({ "path": path, "sound": self.is_intact(), "parts": parts }))

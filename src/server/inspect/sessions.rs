@@ -18,9 +18,8 @@ use crate::wal::{RecoveredGroup, Superblock};
 use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};
 
-/// Builds the report on the sessions of all selected groups.
-pub(super) fn report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
-    if let Some(path) = location.file() {
+pub(super) fn build_report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
+    if let Some(path) = location.single_file() {
         let path = path.display();
         return Err(Failure::usage(format!(
             "`{path}` is a file: sessions are those of a directory"
@@ -41,7 +40,7 @@ fn core_sections(
 ) -> Result<Vec<Section>, Failure> {
     let log = CoreLog::read(core, superblock)?;
     let snapshots = core.newest_snapshots();
-    let logged = log.recovered.as_ref().map(|recovered| recovered.groups.clone());
+    let logged = log.recovery_result.as_ref().map(|recovered| recovered.groups.clone());
     let logged = logged.unwrap_or_default();
     let groups: BTreeSet<GroupId> = snapshots.keys().chain(logged.keys()).copied().collect();
     let mut parts = Vec::new();
@@ -53,7 +52,7 @@ fn core_sections(
             covered = found.as_ref().map_or(Index::ZERO, |found| found.header.index);
             add_snapshot_sessions(&mut part, found);
         }
-        match (&log.recovered, logged.get(&group)) {
+        match (&log.recovery_result, logged.get(&group)) {
             (Err(error), _) => part.add_damage(error),
             (Ok(_), Some(logged)) => add_request_counts(&mut part, logged, covered),
             (Ok(_), None) => {}
@@ -64,15 +63,15 @@ fn core_sections(
 }
 
 fn add_snapshot_sessions(part: &mut Section, found: Option<DecodedSnapshot>) {
-    let Some(DecodedSnapshot { header, machine, .. }) = found else { return };
+    let Some(DecodedSnapshot { header, state_machine, .. }) = found else { return };
     add_log_position(part, &header);
-    if let Ok(machine) = machine {
-        part.add_field("sessions", machine.session_count());
-        part.add_table(table(&machine));
+    if let Ok(state_machine) = state_machine {
+        part.add_field("sessions", state_machine.session_count());
+        part.add_table(sessions_table(&state_machine));
     }
 }
 
-fn table(machine: &Machine) -> Table {
+fn sessions_table(machine: &Machine) -> Table {
     let row = |session: SessionView| -> Vec<Value> {
         vec![
             session.id.to_string().into(),
@@ -91,7 +90,7 @@ fn table(machine: &Machine) -> Table {
 /// Counts of the requests in the log entries after the snapshot.
 #[derive(Default)]
 struct RequestCounts {
-    entries: u64,
+    log_entries: u64,
     sessions_opened: u64,
     sessions_closed: u64,
     commands: u64,
@@ -101,7 +100,7 @@ struct RequestCounts {
 fn add_request_counts(part: &mut Section, logged: &RecoveredGroup, covered: Index) {
     let mut asked = RequestCounts::default();
     for entry in logged.entries.iter().filter(|entry| entry.index > covered) {
-        asked.entries += 1;
+        asked.log_entries += 1;
         // Parse only client frames in command entries. Other entries add only to the entry count.
         let payload = AlignedBuf::copy_of(&entry.payload);
         let asked_for = |frame: &Frame<'_>| {
@@ -120,7 +119,7 @@ fn add_request_counts(part: &mut Section, logged: &RecoveredGroup, covered: Inde
             }
         }
     }
-    part.add_field("log_entries_after", asked.entries);
+    part.add_field("log_entries_after", asked.log_entries);
     part.add_field("log_opens", asked.sessions_opened);
     part.add_field("log_closes", asked.sessions_closed);
     part.add_field("log_commands", asked.commands);

@@ -12,8 +12,8 @@ use crate::kv::{Machine, RestoreError, Restorer};
 use crate::wal::{SnapshotHeader, read_snapshot};
 
 /// Builds the report for all selected snapshots, or for one snapshot file.
-pub(super) fn report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
-    if let Some(path) = location.file() {
+pub(super) fn build_report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
+    if let Some(path) = location.single_file() {
         return Ok(Report { sections: vec![describe_snapshot(&file_name(path), path)?] });
     }
     let mut sections = Vec::new();
@@ -26,22 +26,21 @@ pub(super) fn report(location: &Location, wanted: &Filter) -> Result<Report, Fai
     Ok(Report { sections })
 }
 
-/// The contents of a fully decoded snapshot file.
 pub(super) struct DecodedSnapshot {
     pub(super) header: SnapshotHeader,
     chunks: usize,
-    pub(super) machine: Result<Machine, RestoreError>,
+    pub(super) state_machine: Result<Machine, RestoreError>,
 }
 
 /// Decodes a snapshot file, recording any damage in `part`.
 pub(super) fn decode_snapshot(bytes: &[u8], part: &mut Section) -> Option<DecodedSnapshot> {
     match read_snapshot(bytes) {
         Ok((header, chunks)) => {
-            let machine = restore(&header, &chunks);
-            if let Err(error) = &machine {
+            let state_machine = restore(&header, &chunks);
+            if let Err(error) = &state_machine {
                 part.add_damage(error);
             }
-            Some(DecodedSnapshot { header, chunks: chunks.len(), machine })
+            Some(DecodedSnapshot { header, chunks: chunks.len(), state_machine })
         }
         Err(error) => {
             part.add_damage(&error);
@@ -54,7 +53,8 @@ fn describe_snapshot(name: &str, path: &Path) -> Result<Section, Failure> {
     let bytes = read_file(path)?;
     let mut part = Section::new(name);
     part.add_field("bytes", bytes.len());
-    let Some(DecodedSnapshot { header, chunks, machine }) = decode_snapshot(&bytes, &mut part)
+    let Some(DecodedSnapshot { header, chunks, state_machine: machine }) =
+        decode_snapshot(&bytes, &mut part)
     else {
         return Ok(part);
     };
@@ -65,7 +65,7 @@ fn describe_snapshot(name: &str, path: &Path) -> Result<Section, Failure> {
     add_log_position(&mut part, &header);
     part.add_field("timestamp", header.timestamp.0);
     part.add_field("voters", nodes_json(&header.voters));
-    part.add_field("outgoing_voters", nodes_json(&header.outgoing));
+    part.add_field("outgoing_voters", nodes_json(&header.old_voters));
     part.add_field("learners", nodes_json(&header.learners));
     part.add_field("voters_to_be", nodes_json(&header.voters_next));
     part.add_field("chunks", chunks);
@@ -75,7 +75,7 @@ fn describe_snapshot(name: &str, path: &Path) -> Result<Section, Failure> {
         part.add_field("slots_frozen", slots.frozen);
         part.add_field("slots_arriving", slots.arriving);
         part.add_field("annex_bytes", machine.host_metadata().len());
-        part.add_field("keys", machine.keys());
+        part.add_field("keys", machine.key_count());
         part.add_field("sessions", machine.session_count());
         part.add_field("state_bytes", machine.bytes());
         part.add_field("state_hash", format!("{:016x}", machine.state_hash()));

@@ -21,8 +21,7 @@ const COLUMNS: &[&str] = &[
     "layout",
 ];
 
-/// Builds the report for the superblock.
-pub(super) fn report(location: &Location) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &Location) -> Result<Report, Failure> {
     let path = location.superblock_path();
     let mut bytes = read_file(&path)?;
     let mut part = Section::new(file_name(&path));
@@ -40,7 +39,7 @@ pub(super) fn report(location: &Location) -> Result<Report, Failure> {
         if view != SlotView::Blank && !matches!(view, SlotView::Valid(_)) {
             part.add_damage(&format!("slot {slot} cannot be read: {}", state_label(&view)));
         }
-        rows.push(row(slot, &view, current == Some(slot)));
+        rows.push(superblock_row(slot, &view, current == Some(slot)));
     }
     part.add_table(Table { name: "slots", columns: COLUMNS, rows });
     if let Err(error) = verdict {
@@ -49,7 +48,7 @@ pub(super) fn report(location: &Location) -> Result<Report, Failure> {
     Ok(Report { sections: vec![part] })
 }
 
-fn row(slot: u8, view: &SlotView, current: bool) -> Vec<Value> {
+fn superblock_row(slot: u8, view: &SlotView, current: bool) -> Vec<Value> {
     let mut row = vec![slot.into(), state_label(view).into(), current.into()];
     match view {
         SlotView::Valid(block) => row.extend([

@@ -29,9 +29,9 @@ impl TestDataDir {
         let made = Self { directory: tempfile::tempdir().expect("a directory") };
         fs::create_dir(made.path("core-0")).expect("a new directory");
         fs::write(made.path("superblock"), superblock()).expect("writes");
-        fs::write(made.path("core-0/segment-0.log"), segment()).expect("writes");
+        fs::write(made.path("core-0/segment-0.log"), sample_segment()).expect("writes");
         fs::write(made.path("core-0/segment-1.log"), vec![0; SEGMENT_BYTES]).expect("writes");
-        fs::write(made.path("core-0/1-1.snap"), snapshot()).expect("writes");
+        fs::write(made.path("core-0/1-1.snap"), sample_snapshot()).expect("writes");
         made
     }
 
@@ -44,7 +44,7 @@ impl TestDataDir {
         build_report(name, &location, wanted).expect("readable")
     }
 
-    fn text(&self, name: &str) -> String {
+    fn report_text(&self, name: &str) -> String {
         self.inspect(name, &Filter { show_entries: true, ..Filter::default() }).to_text()
     }
 
@@ -57,7 +57,7 @@ impl TestDataDir {
 
 const LOG_SEED: u64 = 5;
 
-fn identity() -> LogOwner {
+fn log_owner() -> LogOwner {
     LogOwner {
         cluster: ClusterId(0xC1),
         node: NodeId(2),
@@ -67,7 +67,7 @@ fn identity() -> LogOwner {
 }
 
 fn superblock() -> Vec<u8> {
-    let LogOwner { cluster, node, incarnation, .. } = identity();
+    let LogOwner { cluster, node, incarnation, .. } = log_owner();
     let segment_bytes = SEGMENT_BYTES as u64;
     let old = Superblock {
         sequence: 1,
@@ -85,19 +85,19 @@ fn superblock() -> Vec<u8> {
 }
 
 /// Builds a log segment with a hard state and three entries, one batch per entry.
-fn segment() -> Vec<u8> {
+fn sample_segment() -> Vec<u8> {
     let state = HardStateRecord { term: Term(2), vote: Some(NodeId(3)) };
     build_segment(&[
         &|log| {
             log.stage_hard_state(G1, state);
-            log.stage_entry(G1, entry(1));
+            log.stage_entry(G1, sample_entry(1));
         },
-        &|log| log.stage_entry(G1, entry(2)),
-        &|log| log.stage_entry(G1, entry(3)),
+        &|log| log.stage_entry(G1, sample_entry(2)),
+        &|log| log.stage_entry(G1, sample_entry(3)),
     ])
 }
 
-fn entry(index: u64) -> EntryRecord {
+fn sample_entry(index: u64) -> EntryRecord {
     let (kind, payload) = if index == 1 { (1, &b""[..]) } else { (0, &b"frames"[..]) };
     let timestamp = WallTime(1_700_000_000_000_000 + index);
     let payload = Bytes::copy_of(payload);
@@ -107,9 +107,9 @@ fn entry(index: u64) -> EntryRecord {
 /// Builds a log's first segment, in which each closure of `turns` stages one batch.
 fn build_segment(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     let segment_bytes = SEGMENT_BYTES as u64;
-    let mut log = Log::new(LogConfig { identity: identity(), segment_bytes, seed: LOG_SEED });
+    let mut log = Log::new(LogConfig { identity: log_owner(), segment_bytes, seed: LOG_SEED });
     let (mut bytes, mut wanted, mut writes) = (vec![0; SEGMENT_BYTES], Vec::new(), Vec::new());
-    log.segments_wanted(&mut wanted);
+    log.segments_to_create(&mut wanted);
     for segment in wanted {
         log.segment_ready(segment);
     }
@@ -125,7 +125,7 @@ fn build_segment(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     bytes
 }
 
-fn snapshot() -> Vec<u8> {
+fn sample_snapshot() -> Vec<u8> {
     let mut machine = Machine::new(G1, &SlotSet::full());
     machine.begin_entry(Index(1), Term(2), WallTime(1_700_000_000_000_001));
     let session = machine.open_session(0).expect("there is room");
@@ -136,7 +136,7 @@ fn snapshot() -> Vec<u8> {
     let (index, term, timestamp) = machine.applied();
     let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
     let header = SnapshotHeader {
-        identity: identity(),
+        identity: log_owner(),
         group: G1,
         index,
         term,
@@ -145,12 +145,12 @@ fn snapshot() -> Vec<u8> {
         ..SnapshotHeader::default()
     };
     let mut writer = SnapshotWriter::new(&header);
-    let mut bytes = writer.header();
+    let mut bytes = writer.encoded_header();
     let mut contents = machine.snapshot();
     while let Some(chunk) = contents.next_chunk(64) {
-        bytes.extend(writer.chunk(&chunk));
+        bytes.extend(writer.encode_chunk(&chunk));
     }
-    bytes.extend(writer.footer());
+    bytes.extend(writer.encode_footer());
     bytes
 }
 
@@ -166,7 +166,7 @@ fn report_shows_both_superblock_copies() {
           1     whole  yes      2         00000000000000c1  n2    0000000000000033  1      3       32768          0
 
         sound
-    "#]].assert_eq(&made.text("superblock"));
+    "#]].assert_eq(&made.report_text("superblock"));
     made.flip_bit("superblock", BLOCK + 20);
     expect![[r#"
         superblock
@@ -178,7 +178,7 @@ fn report_shows_both_superblock_copies() {
           DAMAGE: slot 1 cannot be read: damaged
 
         DAMAGED in one place
-    "#]].assert_eq(&made.text("superblock"));
+    "#]].assert_eq(&made.report_text("superblock"));
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn a_log_is_shown_batch_by_batch() {
 
         sound
     "#]]
-    .assert_eq(&made.text("log"));
+    .assert_eq(&made.report_text("log"));
 }
 
 #[test]
@@ -277,10 +277,10 @@ fn copy_and_data_loss_records_are_labeled() {
     let made = TestDataDir::new();
     let doubt = |kind| LossRecord { kind, resume_after: Index(2) };
     let log = build_segment(&[
-        &|log| (1..=2).for_each(|index| log.stage_entry(G1, entry(index))),
+        &|log| (1..=2).for_each(|index| log.stage_entry(G1, sample_entry(index))),
         &|log| log.stage_data_loss(G1, doubt(LossRecord::VOTES)),
         &|log| log.stage_data_loss(GroupId(2), doubt(LossRecord::LOST_ALL)),
-        &|log| log.stage_copy(G1, entry(1)),
+        &|log| log.stage_copy(G1, sample_entry(1)),
         &|log| log.stage_loss_repaired(G1),
     ]);
     fs::write(made.path("core-0/segment-0.log"), log).expect("writes");
@@ -343,7 +343,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
 
         sound
     "#]]
-    .assert_eq(&made.text("snapshot"));
+    .assert_eq(&made.report_text("snapshot"));
     expect![[r#"
         core-0: sessions of g1
           group              g1
@@ -361,7 +361,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
 
         sound
     "#]]
-    .assert_eq(&made.text("sessions"));
+    .assert_eq(&made.report_text("sessions"));
 }
 
 #[test]
@@ -445,7 +445,7 @@ fn the_map_is_shown_and_damage_to_it_is_named() {
     let map = ShardMap::initial(vec![node(1), node(2)], 3).expect("two nodes");
     let kept = StoredMap { cluster: ClusterId(0xC1), map };
     fs::write(made.path("map"), kept.encode()).expect("writes");
-    let text = made.text("map");
+    let text = made.report_text("map");
     for part in ["cluster", "00000000000000c1", "epoch", "host2:1", "g3", "5461", "16383", "sound"]
     {
         assert!(text.contains(part), "{part} in\n{text}");

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use sunstar_cli::seconds::duration;
+use sunstar_cli::seconds::parse_duration;
 use sunstar_cli::{byte_size, output_flag, ports};
 
 use crate::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
@@ -77,11 +77,11 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
             .after_help(AFTER_HELP)
             .arg(bytes(KEY_ARG).value_name("KEY").required(true).help("The key"))
             .args(verb.takes_value().then_some(value))
-            .args(options())
+            .args(common_flags())
     })
 }
 
-fn options() -> [Arg; 4] {
+fn common_flags() -> [Arg; 4] {
     let long = |name| Arg::new(name).long(name);
     [
         long("target")
@@ -105,7 +105,7 @@ fn options() -> [Arg; 4] {
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
     let possible = Duration::from_millis(1)..=Duration::from_hours(24);
-    Some(duration(text)?)
+    Some(parse_duration(text)?)
         .filter(|it| possible.contains(it))
         .ok_or_else(|| "write from 1ms to 24h".to_owned())
 }

@@ -21,14 +21,13 @@ use crate::client::{ClientError, Options};
 use sunstar_cli::{is_json, ports};
 use sunstar_remote::asking::now;
 use sunstar_remote::client_port;
-use sunstar_remote::connection::access;
+use sunstar_remote::connection::security;
 
-/// Runs the subcommand `name` and prints its outcome.
 pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {
     let request = Request::from_args(name, matches).map_err(Outcome::Invalid);
     let outcome = request.and_then(|request| {
         let mut client = connect(&request.targets, request.timeout)?;
-        execute(&mut client, &request).map_err(Outcome::from)
+        execute_request(&mut client, &request).map_err(Outcome::from)
     });
     outcome.unwrap_or_else(|failure| failure).report(is_json(matches))
 }
@@ -72,7 +71,7 @@ fn first_to_answer(targets: &[String], timeout: Duration) -> Result<String, Conn
     for answer in answers {
         match answer {
             Ok(target) => return Ok(target),
-            // Keep a rejection, because it is more informative than a timeout.
+            // Keep an earlier target's rejection as the error, because it is more informative than a timeout.
             Err(_) if matches!(failure, ConnectError::Refused(_)) => {}
             Err(error) => failure = error,
         }
@@ -81,7 +80,7 @@ fn first_to_answer(targets: &[String], timeout: Duration) -> Result<String, Conn
 }
 
 fn try_connect(target: &str, timeout: Duration) -> Result<Client, ConnectError> {
-    Client::connect_with(&[target], Options::default().with_operation_timeout(timeout), access())
+    Client::connect_with(&[target], Options::default().with_operation_timeout(timeout), security())
 }
 
 /// Fails if all ports in `targets` are closed, or all speak another protocol.
@@ -95,7 +94,7 @@ fn check_ports(targets: &[String]) -> Result<(), String> {
     client_port::check_protocol(targets).map_err(|failure| failure.text)
 }
 
-fn execute(
+fn execute_request(
     client: &mut Client,
     Request { verb, key, value, .. }: &Request,
 ) -> Result<Outcome, ClientError> {

@@ -14,7 +14,6 @@ use crate::client::ClientError;
 pub(super) enum Outcome {
     /// A put succeeded, or a delete removed its key.
     Done,
-    /// The value's new length after an append.
     Length(i64),
     /// The value that a get returned.
     Value(Vec<u8>),
@@ -50,7 +49,7 @@ impl Outcome {
         match printed.and_then(|()| output.flush()) {
             // A broken pipe is not an error, because a reader such as `head` exits early.
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-                let code = Failure::failed(format!("standard output: {error}")).report();
+                let code = Failure::general(format!("standard output: {error}")).report();
                 // Only `get` fails here, because a write's exit code must still say whether the write happened.
                 if matches!(self, Self::Value(_)) {
                     return code;
@@ -98,7 +97,7 @@ impl Outcome {
         match self {
             Self::Done | Self::Length(_) | Self::Value(_) => None,
             Self::NotFound => Some(Failure::not_found("no such key")),
-            Self::Rejected(message) => Some(Failure::failed(message)),
+            Self::Rejected(message) => Some(Failure::general(message)),
             Self::Unknown(message) | Self::Unreachable(message) => {
                 Some(Failure::unreachable(message))
             }

@@ -36,7 +36,7 @@ pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 }
 
 fn find_target(options: &mut Options) -> Result<(), Failure> {
-    client_port::check(&options.target)?;
+    client_port::check_targets(&options.target)?;
     options.cluster = client_port::fetch_cluster_id(&options.target)?;
     Ok(())
 }

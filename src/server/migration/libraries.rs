@@ -61,46 +61,46 @@ fn library_name(code: &[u8]) -> &[u8] {
 }
 
 /// Keeps the target's libraries equal to those of all sources. Other libraries of the target stay.
-pub(super) struct Registry {
+pub(super) struct LibrarySync {
     /// How to handle a library that the target already has: `REPLACE` it, or `ENSURE` that it is identical.
     on_conflict: &'static str,
     /// The libraries of each source, keyed by the index of the file or primary.
-    sources: BTreeMap<usize, Libraries>,
+    by_source: BTreeMap<usize, Libraries>,
     /// Maps a library's code to its encoding for the target, or to `None` once it is reported as skipped.
-    encoded: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    encoding_cache: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     stored_libraries: Libraries,
-    /// Whether the target has been updated since `sources` last changed.
+    /// Whether the target has been updated since any source's libraries last changed.
     is_synced: bool,
 }
 
-impl Registry {
+impl LibrarySync {
     pub(super) fn new(options: &Options) -> Self {
         Self {
             on_conflict: if options.flush || options.merge { "REPLACE" } else { "ENSURE" },
-            sources: BTreeMap::new(),
-            encoded: BTreeMap::new(),
+            by_source: BTreeMap::new(),
+            encoding_cache: BTreeMap::new(),
             stored_libraries: Libraries::default(),
             is_synced: true,
         }
     }
 
     /// Replaces a source's libraries, and reports those that Sunstar's Lua cannot load.
-    pub(super) fn set(
+    pub(super) fn set_libraries(
         &mut self,
         source: usize,
         libraries: Libraries,
         skipped: &mut SkipLog,
     ) -> Result<(), Failure> {
         for (name, code) in &libraries.0 {
-            if !self.encoded.contains_key(code) {
-                let encoded = encode(code);
+            if !self.encoding_cache.contains_key(code) {
+                let encoded = encode_library(code);
                 if let Err(cause) = &encoded {
-                    skip(name, cause, skipped)?;
+                    skip_library(name, cause, skipped)?;
                 }
-                self.encoded.insert(code.clone(), encoded.ok());
+                self.encoding_cache.insert(code.clone(), encoded.ok());
             }
         }
-        self.sources.insert(source, libraries);
+        self.by_source.insert(source, libraries);
         self.is_synced = false;
         Ok(())
     }
@@ -108,14 +108,16 @@ impl Registry {
     /// Reports libraries that differ between sources. During a live import, a brief difference is normal.
     pub(super) fn report_differences(&self, skipped: &mut SkipLog) -> Result<(), Failure> {
         let wanted = self.merged_libraries();
-        let all = self.sources.values().flat_map(|libraries| &libraries.0);
+        let all = self.by_source.values().flat_map(|libraries| &libraries.0);
         let names: BTreeSet<_> =
             all.filter(|&(name, code)| wanted.0[name] != *code).map(|(name, _)| name).collect();
-        names.into_iter().try_for_each(|name| skip(name, "the sources differ in it", skipped))
+        names
+            .into_iter()
+            .try_for_each(|name| skip_library(name, "the sources differ in it", skipped))
     }
 
     /// Updates the target's libraries. Deletes before loading, because a function may have moved between libraries.
-    pub(super) fn store(
+    pub(super) fn update_target(
         &mut self,
         target: &mut Target,
         skipped: &mut SkipLog,
@@ -127,10 +129,10 @@ impl Registry {
         for (name, _) in
             self.stored_libraries.0.extract_if(.., |name, code| wanted.0.get(name) != Some(code))
         {
-            target.change_libraries(&[b"DISCARD", &name])?.map_err(Failure::failed)?;
+            target.change_libraries(&[b"DISCARD", &name])?.map_err(Failure::general)?;
         }
         for (name, code) in wanted.0 {
-            let encoded = self.encoded.get_mut(&code).expect("`set` has seen it");
+            let encoded = self.encoding_cache.get_mut(&code).expect("`set` has seen it");
             let Some(library) = encoded.as_deref() else { continue };
             if self.stored_libraries.0.contains_key(&name) {
                 continue;
@@ -139,32 +141,31 @@ impl Registry {
                 Ok(()) => _ = self.stored_libraries.0.insert(name, code),
                 Err(refusal) => {
                     *encoded = None;
-                    skip(&name, &format!("the target says {refusal}"), skipped)?;
+                    skip_library(&name, &format!("the target says {refusal}"), skipped)?;
                 }
             }
         }
         Ok(())
     }
 
-    /// How many libraries were stored.
-    pub(super) fn count(&self) -> usize {
+    pub(super) fn stored_count(&self) -> usize {
         self.stored_libraries.0.len()
     }
 
     /// Returns the union of all sources' libraries. On a name conflict, the first source wins.
     fn merged_libraries(&self) -> Libraries {
-        Libraries(self.sources.values().rev().flat_map(|libraries| libraries.0.clone()).collect())
+        Libraries(self.by_source.values().rev().flat_map(|libraries| libraries.0.clone()).collect())
     }
 }
 
 /// Encodes a library's name, code and function names, as specified in `schema/values.md`.
-fn encode(code: &[u8]) -> Result<Vec<u8>, String> {
+fn encode_library(code: &[u8]) -> Result<Vec<u8>, String> {
     let library = sunstar_lua::describe_library(code)?;
     let functions = library.functions.iter().map(|function| function.name.as_bytes());
     Ok(call_of([library.name.as_bytes(), code].into_iter().chain(functions)))
 }
 
-fn skip(name: &[u8], cause: &str, skipped: &mut SkipLog) -> Result<(), Failure> {
+fn skip_library(name: &[u8], cause: &str, skipped: &mut SkipLog) -> Result<(), Failure> {
     let reason = Reason::BadLibrary(cause.replace(char::is_control, " "));
     skipped.add(Skip { reason, name: name.to_vec() }, Origin::Libraries)
 }

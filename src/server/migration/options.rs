@@ -8,7 +8,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::database_of;
 use sunstar_cli as cli;
 
-/// The Redis databases to import: a single one, or all supported ones if `None`. Their numbers are preserved.
+/// The Redis databases to import: a single one, or all supported ones if `Deleted`. Their numbers are preserved.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Databases(pub(super) Option<u8>);
 
@@ -45,7 +45,7 @@ pub(super) struct Options {
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Import only this database [default: the one in the URL, or all from 0 to 15]
-    #[arg(long, value_name = "NUMBER", value_parser = database)]
+    #[arg(long, value_name = "NUMBER", value_parser = parse_database)]
     pub(super) database: Option<u8>,
     /// Go on without what Sunstar cannot hold: other types and databases, oversized keys and values
     #[arg(long)]
@@ -99,7 +99,7 @@ pub fn import_command() -> Command {
         .after_help(EXAMPLES)
 }
 
-pub(super) fn database(text: &str) -> Result<u8, &'static str> {
+pub(super) fn parse_database(text: &str) -> Result<u8, &'static str> {
     database_of(text.as_bytes()).or(Err(
         "Sunstar has the databases 0 to 15: move another one there first, with SWAPDB in Redis",
     ))

@@ -9,14 +9,12 @@ use super::options::Options;
 use super::skipped::SkipLog;
 
 pub(super) struct Report {
-    /// The number of keys imported from snapshots.
-    pub(super) keys: u64,
+    pub(super) imported_keys: u64,
     /// The number of keys in files that were omitted because they had expired.
-    pub(super) expired: u64,
-    /// The number of function libraries stored in the target.
-    pub(super) libraries: usize,
+    pub(super) expired_keys: u64,
+    pub(super) library_count: usize,
     /// The number of replicated write commands, or of keys reread after a keyspace event.
-    pub(super) changes: u64,
+    pub(super) change_count: u64,
     /// Whether a live source was rejecting writes when the import ended. `None` for files.
     pub(super) source_fenced: Option<bool>,
     /// Whether the import may have written keys to a previously empty target cluster.
@@ -29,10 +27,10 @@ impl Report {
     pub(super) fn new(options: &Options) -> Result<Self, Failure> {
         let skipped = SkipLog::new(options.skipped_file.as_deref(), options.skip_unsupported)?;
         Ok(Self {
-            keys: 0,
-            expired: 0,
-            libraries: 0,
-            changes: 0,
+            imported_keys: 0,
+            expired_keys: 0,
+            library_count: 0,
+            change_count: 0,
             source_fenced: None,
             may_have_written: false,
             skipped,
@@ -42,16 +40,16 @@ impl Report {
 
     pub(super) fn print(&self, options: &Options, failure: Option<&Failure>) {
         let Self {
-            keys,
-            expired,
-            libraries,
-            changes,
+            imported_keys: keys,
+            expired_keys: expired,
+            library_count: libraries,
+            change_count: changes,
             source_fenced: fenced,
             skipped,
             progress,
             ..
         } = self;
-        let seconds = progress.seconds();
+        let seconds = progress.elapsed_seconds();
         if options.output == "json" {
             let report = json!({
                 "keys": keys,
@@ -93,7 +91,7 @@ const STILL_WRITABLE_NOTE: &str = "Redis may still accept writes: they are no lo
 /// Prints a line to standard error every two seconds, unless it is the same as the last.
 pub(super) struct Progress {
     clock: Clock,
-    started: Time,
+    started_at: Time,
     last_printed_at: Time,
     last_line: String,
 }
@@ -101,8 +99,8 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new() -> Self {
         let clock = Clock::new();
-        let started = clock.now();
-        Self { clock, started, last_printed_at: started, last_line: String::new() }
+        let started_at = clock.now();
+        Self { clock, started_at, last_printed_at: started_at, last_line: String::new() }
     }
 
     pub(super) fn show(&mut self, line: impl FnOnce() -> String) {
@@ -117,12 +115,11 @@ impl Progress {
         (self.last_printed_at, self.last_line) = (now, line);
     }
 
-    pub(super) fn seconds(&self) -> f64 {
-        std::time::Duration::from_micros(self.clock.now().since(self.started).0).as_secs_f64()
+    pub(super) fn elapsed_seconds(&self) -> f64 {
+        std::time::Duration::from_micros(self.clock.now().since(self.started_at).0).as_secs_f64()
     }
 }
 
-/// Returns the current time in milliseconds since the Unix epoch.
 pub(super) fn unix_time_ms() -> i64 {
     let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)

@@ -1,15 +1,15 @@
 //! Decides what is imported and what is skipped.
 
 use sunstar_cli::failure::Failure;
-use sunstar_rdb::{Collection, Item, Kind, Record, Value};
+use sunstar_rdb::{Collection, Item, Record, TypeName, Value};
 
 use super::options::Databases;
 use super::skipped::{Reason, Skip};
-use super::target::{Content, Limits, Write};
+use super::target::{KeyContent, KeyWrite, Limits};
 
 /// The decision on one item of the source: write a key, load a library, or skip the item.
 pub(super) enum Action {
-    Write(Write),
+    Write(KeyWrite),
     /// The code of a library of functions.
     Library(Vec<u8>),
     Skip(Skip),
@@ -23,7 +23,6 @@ pub(super) struct ImportFilter {
 }
 
 impl ImportFilter {
-    /// Decides whether to import or skip one item of an RDB snapshot.
     pub(super) fn select_item(self, item: Item) -> Result<Action, Failure> {
         let (reason, name) = match item {
             Item::Key(Record { key: None, .. }) => {
@@ -40,7 +39,7 @@ impl ImportFilter {
             Item::SkippedLibrary(name) => (Reason::UnreadableLibrary, name),
             Item::ModuleData(kind) => (Reason::ModuleData, kind.0.into_bytes()),
             Item::SlotImport => {
-                return Err(Failure::failed(
+                return Err(Failure::general(
                     "the snapshot was taken during a slot migration and holds incomplete slots: \
                      finish or cancel the migration, and take another",
                 ));
@@ -56,14 +55,14 @@ impl ImportFilter {
         key: Vec<u8>,
         value: Value,
         expiry_ms: Option<i64>,
-    ) -> Result<Write, Skip> {
-        let write = |key, content| Ok(Write { database, key, content, expiry_ms });
+    ) -> Result<KeyWrite, Skip> {
+        let write = |key, content| Ok(KeyWrite { database, key, content, expiry_ms });
         let value_max = self.limits.value_max;
         let fits = |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_max);
         let reason = match (self.key_skip_reason(&key), value) {
             (Some(reason), _) => reason,
             (None, value)
-                if !self.limits.has_collections
+                if !self.limits.supports_collections
                     && (database != 0 || matches!(value, Value::Collection(_))) =>
             {
                 Reason::TargetTooOld
@@ -72,22 +71,22 @@ impl ImportFilter {
                 if !stream.stream_state().groups.is_empty()
                     && !self.limits.version.rules().has_consumer_groups() =>
             {
-                Reason::UnsupportedType(Kind(
+                Reason::UnsupportedType(TypeName(
                     "stream with consumer groups (needs cluster version 5)".to_owned(),
                 ))
             }
             (None, Value::Collection(hash))
                 if hash.has_deadlines() && !self.limits.version.rules().has_expiring_fields() =>
             {
-                Reason::UnsupportedType(Kind(
+                Reason::UnsupportedType(TypeName(
                     "hash with expiring fields (needs cluster version 5)".to_owned(),
                 ))
             }
             (None, Value::String(value)) if value.len() <= value_max => {
-                return write(key, Content::String(value));
+                return write(key, KeyContent::String(value));
             }
             (None, Value::Collection(value)) if value.size() <= value_max || fits(&value) => {
-                return write(key, Content::Collection(value));
+                return write(key, KeyContent::Collection(value));
             }
             (None, Value::Unsupported(kind)) => Reason::UnsupportedType(kind),
             (None, Value::String(_) | Value::Collection(_) | Value::TooLarge) => {

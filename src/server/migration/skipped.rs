@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use sunstar_cli::failure::Failure;
-use sunstar_rdb::{Error, Kind, Reader};
+use sunstar_rdb::{Error, Reader, TypeName};
 
 /// A key or library that is not imported, with the reason.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(super) struct Skip {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
-    UnsupportedType(Kind),
+    UnsupportedType(TypeName),
     OtherDatabase(u64),
     /// The target's cluster version supports neither collections nor databases other than 0.
     TargetTooOld,
@@ -37,7 +37,6 @@ pub(super) enum Reason {
     ModuleData,
 }
 
-/// Where a skipped item was found.
 #[derive(Clone, Copy)]
 pub(super) enum Origin {
     /// The snapshot of the file or primary with this index.
@@ -49,7 +48,7 @@ pub(super) enum Origin {
 }
 
 pub(super) struct SkipLog {
-    rows: BTreeMap<Reason, SkipCounts>,
+    by_reason: BTreeMap<Reason, SkipCounts>,
     file: Option<BufWriter<File>>,
     may_skip: bool,
 }
@@ -58,7 +57,7 @@ pub(super) struct SkipLog {
 struct SkipCounts {
     by_snapshot: BTreeMap<usize, u64>,
     libraries: u64,
-    changes: u64,
+    later_writes: u64,
     examples: Vec<String>,
 }
 
@@ -68,23 +67,24 @@ const EXAMPLE_BYTES_MAX: usize = 60;
 impl SkipLog {
     pub(super) fn new(list: Option<&Path>, may_skip: bool) -> Result<Self, Failure> {
         let list = list.map(File::create_new).transpose().map_err(|error| write_error(&error))?;
-        Ok(Self { rows: BTreeMap::new(), file: list.map(BufWriter::new), may_skip })
+        Ok(Self { by_reason: BTreeMap::new(), file: list.map(BufWriter::new), may_skip })
     }
 
     pub(super) fn add(&mut self, skip: Skip, origin: Origin) -> Result<(), Failure> {
         let Skip { reason, name } = skip;
         if let Some(list) = &mut self.file {
-            writeln!(list, "{reason}\t{}", quoted(&name)).map_err(|error| write_error(&error))?;
+            writeln!(list, "{reason}\t{}", quote_key(&name))
+                .map_err(|error| write_error(&error))?;
         }
-        let row = self.rows.entry(reason).or_default();
+        let row = self.by_reason.entry(reason).or_default();
         match origin {
             Origin::Snapshot(number) => *row.by_snapshot.entry(number).or_default() += 1,
             Origin::Libraries => row.libraries += 1,
-            Origin::LaterWrite => row.changes += 1,
+            Origin::LaterWrite => row.later_writes += 1,
         }
         if row.examples.len() < EXAMPLES_MAX {
             let (shown, rest) = name.split_at(name.len().min(EXAMPLE_BYTES_MAX));
-            let example = quoted(shown) + if rest.is_empty() { "" } else { "…" };
+            let example = quote_key(shown) + if rest.is_empty() { "" } else { "…" };
             if !row.examples.contains(&example) {
                 row.examples.push(example);
             }
@@ -94,17 +94,17 @@ impl SkipLog {
 
     /// Resets the counts of a snapshot that is about to be replaced.
     pub(super) fn reset_snapshot(&mut self, snapshot: usize) {
-        for row in self.rows.values_mut() {
+        for row in self.by_reason.values_mut() {
             row.by_snapshot.remove(&snapshot);
         }
     }
 
-    /// Fails if anything was skipped without the user's consent.
-    pub(super) fn check(&self) -> Result<(), Failure> {
-        if self.may_skip || self.rows.is_empty() {
+    pub(super) fn check_skips_allowed(&self) -> Result<(), Failure> {
+        if self.may_skip || self.by_reason.is_empty() {
             return Ok(());
         }
-        let has_commands = self.rows.keys().any(|reason| matches!(reason, Reason::ReplayFailed(_)));
+        let has_commands =
+            self.by_reason.keys().any(|reason| matches!(reason, Reason::ReplayFailed(_)));
         let list =
             if self.file.is_some() { "" } else { ", and --skipped-file FILE to list all of it" };
         let advice = if has_commands {
@@ -112,7 +112,7 @@ impl SkipLog {
         } else {
             ""
         };
-        Err(Failure::failed(format!(
+        Err(Failure::general(format!(
             "the source holds data that cannot be imported: add --skip-unsupported to go on \
              without it{list}{advice}"
         )))
@@ -123,11 +123,11 @@ impl SkipLog {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let rows = self.rows.iter().map(|(reason, row)| {
+        let rows = self.by_reason.iter().map(|(reason, row)| {
             json!({
                 "reason": reason.to_string(),
                 "count": row.count(),
-                "changes": row.changes,
+                "changes": row.later_writes,
                 "examples": row.examples,
             })
         });
@@ -143,10 +143,10 @@ impl SkipCounts {
 
 impl fmt::Display for SkipLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (reason, row) in &self.rows {
+        for (reason, row) in &self.by_reason {
             write!(f, "skipped, {reason}: {}", row.count())?;
-            if row.changes > 0 {
-                write!(f, ", and {} later changes", row.changes)?;
+            if row.later_writes > 0 {
+                write!(f, ", and {} later changes", row.later_writes)?;
             }
             writeln!(f, " (such as {})", row.examples.join(", "))?;
         }
@@ -173,7 +173,7 @@ impl fmt::Display for Reason {
 }
 
 /// Quotes and escapes a key so that `redis-cli` accepts it and it is safe to print to a terminal.
-pub(super) fn quoted(name: &[u8]) -> String {
+pub(super) fn quote_key(name: &[u8]) -> String {
     format!("\"{}\"", name.escape_ascii())
 }
 
@@ -182,7 +182,7 @@ pub(super) fn describe_rdb_error(
     reader: &Reader<impl io::Read>,
     error: &Error,
 ) -> (String, Option<String>) {
-    let key = reader.failed_key().map(|it| quoted(&it[..it.len().min(EXAMPLE_BYTES_MAX)]));
+    let key = reader.failed_key().map(|it| quote_key(&it[..it.len().min(EXAMPLE_BYTES_MAX)]));
     let cause = key.map_or_else(|| error.to_string(), |key| format!("at the key {key}, {error}"));
     let version = reader
         .newer_version()
@@ -196,5 +196,5 @@ pub(super) fn describe_rdb_error(
 fn write_error(error: &io::Error) -> Failure {
     let exists = error.kind() == io::ErrorKind::AlreadyExists;
     let remedy = if exists { "; remove it, or name a new file" } else { "" };
-    Failure::failed(format!("cannot write --skipped-file: {error}{remedy}"))
+    Failure::general(format!("cannot write --skipped-file: {error}{remedy}"))
 }

@@ -13,7 +13,6 @@ use std::iter;
 use sunstar_base::call::call_of;
 use sunstar_rdb::{Collection, ConsumerGroup, PendingEntry, StreamId, StreamState, Type, payload};
 
-/// The maximum number of stream IDs in one command.
 const IDS_PER_COMMAND: usize = 1_000;
 
 /// Returns the commands that fill a stream after `create_empty` has created it, in order.
@@ -21,17 +20,18 @@ pub(super) fn commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterat
     let command = move |name: &str, words: &str| {
         [call_of([name.as_bytes(), key]), call_of(words.split(' '))].concat()
     };
-    let (state, length) = (stream.stream_state(), entries(stream).len() as u64);
+    let (state, length) = (stream.stream_state(), stream_entries(stream).len() as u64);
     let last = stream.elements().next().map_or(StreamId::ZERO, |it| StreamId::from_bytes(it[1]));
-    let first = entries(stream).next().map_or(StreamId::MAX, |it| it.0);
+    let first = stream_entries(stream).next().map_or(StreamId::MAX, |it| it.0);
     let stand_ins = placeholder_ids(stream);
-    // Leading placeholders are removed by `XTRIM`, because `XDEL` would leave a trace that `XSETID` cannot reset.
+    // Remove leading placeholder entries by `XTRIM`, because `XDEL` leaves stream state that `XSETID` cannot reset.
     let mut ending: Vec<_> =
         stand_ins.range(first..).map(|id| command("XDEL", &id.to_string())).collect();
-    let (added, deleted) = (state.removed_count.saturating_add(length), state.max_deleted);
+    let (added, deleted) = (state.removed_count.saturating_add(length), state.max_deleted_id);
     ending.push(command("XTRIM", &format!("MAXLEN {length}")));
     ending.push(command("XSETID", &format!("{last} ENTRIESADDED {added} MAXDELETEDID {deleted}")));
-    let (mut real, mut stand_ins) = (entries(stream).peekable(), stand_ins.into_iter().peekable());
+    let (mut real, mut stand_ins) =
+        (stream_entries(stream).peekable(), stand_ins.into_iter().peekable());
     let additions = iter::from_fn(move || {
         match stand_ins.next_if(|&id| real.peek().is_none_or(|it| id < it.0)) {
             Some(id) => Some(command("XADD", &format!("{id} stand in"))),
@@ -44,12 +44,12 @@ pub(super) fn commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterat
     additions.chain(claims).chain(ending)
 }
 
-fn entries(stream: &Collection) -> impl ExactSizeIterator<Item = (StreamId, &[u8])> {
+fn stream_entries(stream: &Collection) -> impl ExactSizeIterator<Item = (StreamId, &[u8])> {
     stream.elements().skip(1).map(|[id, fields]| (StreamId::from_bytes(id), fields))
 }
 
 fn placeholder_ids(stream: &Collection) -> BTreeSet<StreamId> {
-    let ids: Vec<_> = entries(stream).map(|it| it.0).collect();
+    let ids: Vec<_> = stream_entries(stream).map(|it| it.0).collect();
     let pending = stream.stream_state().groups.iter().flat_map(|group| &group.pending);
     pending.map(|it| it.id).filter(|id| ids.binary_search(id).is_err()).collect()
 }
@@ -75,7 +75,7 @@ pub(super) fn create_empty(key: &[u8], state: &StreamState) -> Vec<u8> {
 fn claim_commands<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<Item = Vec<u8>> {
     let runs = group.pending.chunk_by(|one, next| *one == PendingEntry { id: one.id, ..*next });
     let owned = runs.flat_map(|run| run.chunks(IDS_PER_COMMAND)).filter_map(move |run| {
-        let PendingEntry { owner, time_ms, count, .. } = run[0];
+        let PendingEntry { owner, delivered_ms: time_ms, deliveries: count, .. } = run[0];
         let head = call_of([&b"XCLAIM"[..], key, &group.name, &group.consumers[owner?].name, b"0"]);
         let options = format!("TIME {time_ms} RETRYCOUNT {count} FORCE JUSTID");
         Some(
@@ -84,7 +84,8 @@ fn claim_commands<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<
         )
     });
     let released = group.unowned_pending.iter().filter_map(move |id| {
-        let count = group.pending[group.pending.binary_search_by_key(id, |it| it.id).ok()?].count;
+        let count =
+            group.pending[group.pending.binary_search_by_key(id, |it| it.id).ok()?].deliveries;
         let rest = format!("FAIL IDS 1 {id} RETRYCOUNT {count} FORCE");
         Some([call_of([&b"XNACK"[..], key, &group.name]), call_of(rest.split(' '))].concat())
     });

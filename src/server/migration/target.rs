@@ -17,19 +17,17 @@ use sunstar_remote::{connection, version};
 
 use super::collections::{self, Commands};
 use super::options::{Databases, Options};
-use super::skipped::quoted;
+use super::skipped::quote_key;
 
-/// The new state of a key.
-pub(super) struct Write {
+pub(super) struct KeyWrite {
     pub(super) database: u8,
     pub(super) key: Vec<u8>,
-    pub(super) content: Content,
+    pub(super) content: KeyContent,
     pub(super) expiry_ms: Option<i64>,
 }
 
-pub(super) enum Content {
-    /// The key is deleted.
-    None,
+pub(super) enum KeyContent {
+    Deleted,
     String(Vec<u8>),
     Collection(Collection),
 }
@@ -38,9 +36,8 @@ pub(super) enum Content {
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     /// Whether collections and databases other than 0 are supported.
-    pub(super) has_collections: bool,
+    pub(super) supports_collections: bool,
     pub(super) has_empty_key: bool,
-    /// The target's cluster version, which determines the supported data types.
     pub(super) version: ClusterVersion,
     pub(super) key_max: usize,
     pub(super) value_max: usize,
@@ -48,14 +45,14 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) const NEWEST: Self = Self {
-        has_collections: true,
+        supports_collections: true,
         has_empty_key: true,
         version: ClusterVersion::NEWEST,
         key_max: LONG_KEY_MAX,
         value_max: LONG_VALUE_MAX,
     };
     const BEFORE_VERSION_4: Self = Self {
-        has_collections: true,
+        supports_collections: true,
         has_empty_key: false,
         version: ClusterVersion::THIRD,
         key_max: KEY_MAX,
@@ -68,7 +65,7 @@ pub(super) struct Target {
     /// The connection to the target, or `None` in a dry run.
     client: Option<Client>,
     /// Buffered writes. They are submitted together, so that no command's timeout runs while waiting for the source.
-    batch: Vec<Write>,
+    batch: Vec<KeyWrite>,
     batch_bytes: usize,
     /// Whether the user may lack permissions for some keys or commands. `None` until the first permission check.
     is_user_restricted: Option<bool>,
@@ -82,7 +79,7 @@ const PENDING_CHECKS_MAX: usize = 256;
 
 impl Target {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
-        let access = connection::access().clone().with_cluster(options.cluster);
+        let access = connection::security().clone().with_cluster(options.cluster);
         let connect = || Client::connect_with(&options.target, client::Options::default(), &access);
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
         Ok(Self {
@@ -100,47 +97,47 @@ impl Target {
         Ok(match version::probe_data_types(client)? {
             version if version.rules().has_long_values() => Limits { version, ..Limits::NEWEST },
             version => Limits {
-                has_collections: version.rules().has_collections(),
+                supports_collections: version.rules().has_collections(),
                 ..Limits::BEFORE_VERSION_4
             },
         })
     }
 
-    /// Fails, here or in [`Self::finish_checks`], if the user lacks permission for `write`. Its commands are sent as
+    /// Fails, here or in [`Self::finish_acl_checks`], if the user lacks permission for `write`. Its commands are sent as
     /// reads, which need the same permissions but change nothing.
-    pub(super) fn check_permission(&mut self, mut write: Write) -> Result<(), Failure> {
+    pub(super) fn check_permission(&mut self, mut write: KeyWrite) -> Result<(), Failure> {
         let Some(client) = &mut self.client else { return Ok(()) };
         // `SLOTHASH` is allowed only to a user with access to all commands and keys.
         let ask = || client.query(b"k", &[b"SLOTHASH"]).is_err();
         if !*self.is_user_restricted.get_or_insert_with(ask) {
             return Ok(());
         }
-        if let Content::String(value) = &mut write.content {
+        if let KeyContent::String(value) = &mut write.content {
             value.clear();
         }
         for call in write.commands().filter(|call| call.len() <= VALUE_MAX) {
             self.pending_acl_checks
                 .push((write.key.clone(), Scope::of(write.database).around(&call)));
             if self.pending_acl_checks.len() >= PENDING_CHECKS_MAX {
-                self.finish_checks()?;
+                self.finish_acl_checks()?;
             }
         }
         Ok(())
     }
 
-    pub(super) fn finish_checks(&mut self) -> Result<(), Failure> {
+    pub(super) fn finish_acl_checks(&mut self) -> Result<(), Failure> {
         let trials = std::mem::take(&mut self.pending_acl_checks);
         let Some(client) = &mut self.client else { return Ok(()) };
         let tickets = trials
             .iter()
             .map(|(key, call)| client.submit(Command::Call { key, call, reads: true }));
-        let tickets: Vec<_> = tickets.collect::<Result<_, _>>().map_err(Failure::failed)?;
+        let tickets: Vec<_> = tickets.collect::<Result<_, _>>().map_err(Failure::general)?;
         for ((key, _), ticket) in trials.iter().zip(tickets) {
-            // Every write sent as a read is rejected, but only a permission error arrives as `Malformed`.
+            // These writes were sent as reads, so all are rejected. `Malformed` means that a permission is missing.
             if let Err(ClientError::Rejected(Rejection::Malformed)) = client.wait(ticket) {
-                return Err(Failure::failed(format!(
+                return Err(Failure::general(format!(
                     "the target would refuse {}, and is unchanged: extend the rights of its user",
-                    quoted(key)
+                    quote_key(key)
                 )));
             }
         }
@@ -157,7 +154,7 @@ impl Target {
             // Count keys even with `--flush`, so that a denied database is detected before another one is emptied.
             if !self.occupied_slots(database)?.is_empty() && !options.flush {
                 let merge = if options.url().is_some() { "" } else { ", or --merge to keep them" };
-                return Err(Failure::failed(format!(
+                return Err(Failure::general(format!(
                     "the target already has keys in database {database}: add --flush to delete them first{merge}"
                 )));
             }
@@ -182,12 +179,12 @@ impl Target {
         Ok(())
     }
 
-    pub(super) fn push(&mut self, write: Write) -> Result<(), Failure> {
+    pub(super) fn push(&mut self, write: KeyWrite) -> Result<(), Failure> {
         self.batch_bytes += write.key.len();
         self.batch_bytes += match &write.content {
-            Content::None => 0,
-            Content::String(value) => value.len(),
-            Content::Collection(value) => value.size(),
+            KeyContent::Deleted => 0,
+            KeyContent::String(value) => value.len(),
+            KeyContent::Collection(value) => value.size(),
         };
         self.batch.push(write);
         let is_full = self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
@@ -221,7 +218,7 @@ impl Target {
             Err(
                 error @ (ClientError::Command(_) | ClientError::Rejected(Rejection::Malformed)),
             ) => Ok(Err(error.to_string())),
-            Err(error) => Err(Failure::failed(format!(
+            Err(error) => Err(Failure::general(format!(
                 "the import is incomplete; cannot store a function library: {error}"
             ))),
         }
@@ -240,17 +237,17 @@ impl Target {
             client.submit(Command::Call { key, call, reads: true })
         };
         let tickets: Vec<_> =
-            keys.iter().map(submit).collect::<Result<_, _>>().map_err(Failure::failed)?;
+            keys.iter().map(submit).collect::<Result<_, _>>().map_err(Failure::general)?;
         let mut absent = 0;
         for ticket in tickets {
             match client.wait(ticket) {
                 Ok(answer) => {
                     absent += usize::from(Reply::read(&answer.value) == Some(Reply::Integer(0)));
                 }
-                // The user may write the key, but not read it.
+                // Skip a key that the user has permission to write but not to read.
                 Err(ClientError::Rejected(Rejection::Malformed)) => {}
                 Err(error) => {
-                    return Err(Failure::failed(format!(
+                    return Err(Failure::general(format!(
                         "cannot check the imported keys: {error}"
                     )));
                 }
@@ -270,7 +267,7 @@ impl Target {
         let (mut next, mut keys, mut occupied) = (Some(Slot::default()), 0, Vec::new());
         while let Some(slot) = next {
             let ticket = client.submit(Command::CallSlot { slot, call, reads: true });
-            match await_reply(client, slot, ticket.map_err(Failure::failed)?)? {
+            match await_reply(client, slot, ticket.map_err(Failure::general)?)? {
                 Reply::Array(ref parts)
                     if let [end, Reply::Integer(count), Reply::Array(held)] = &parts[..] =>
                 {
@@ -300,7 +297,7 @@ impl Target {
         let submit = |&slot| client.submit(Command::CallSlot { slot, call, reads: false });
         let tickets: Result<Vec<_>, _> = slots.iter().map(submit).collect();
         let mut occupied = Vec::new();
-        for (&slot, ticket) in slots.iter().zip(tickets.map_err(Failure::failed)?) {
+        for (&slot, ticket) in slots.iter().zip(tickets.map_err(Failure::general)?) {
             match await_reply(client, slot, ticket)? {
                 Reply::Integer(0) => {}
                 Reply::Integer(_) => occupied.push(slot),
@@ -314,7 +311,7 @@ impl Target {
 fn await_reply(client: &mut Client, slot: Slot, ticket: Ticket) -> Result<Reply, Failure> {
     let reply = client.wait(ticket).and_then(Answer::into_reply);
     reply.map(|it| it.value).map_err(|error| match error {
-        ClientError::Rejected(Rejection::Malformed) => Failure::failed(
+        ClientError::Rejected(Rejection::Malformed) => Failure::general(
             "the target refuses to count or delete keys: extend the rights of its user. One that is restricted \
              needs +dbsize, +flushall and --database 0",
         ),
@@ -328,20 +325,20 @@ pub(super) fn parse_slot(reply: &Reply) -> Option<Slot> {
 }
 
 fn slot_error(slot: Slot, cause: impl Display) -> Failure {
-    Failure::failed(format!("slot {slot} of the target: {cause}"))
+    Failure::general(format!("slot {slot} of the target: {cause}"))
 }
 
-impl Write {
+impl KeyWrite {
     /// Returns the commands that perform this write, to be executed in order in its database.
     pub(super) fn commands(&self) -> Commands<'_> {
         let key = &self.key[..];
         Box::new(iter::once(match (&self.content, self.expiry_ms) {
-            (Content::Collection(value), date) => {
+            (KeyContent::Collection(value), date) => {
                 return collections::to_commands(key, value, date);
             }
-            (Content::None, _) => call_of([b"DEL", key]),
-            (Content::String(value), None) => call_of([b"SET", key, value]),
-            (Content::String(value), Some(date)) => {
+            (KeyContent::Deleted, _) => call_of([b"DEL", key]),
+            (KeyContent::String(value), None) => call_of([b"SET", key, value]),
+            (KeyContent::String(value), Some(date)) => {
                 // `SET` rejects expiry times below 1, so use 1, which is also in the past.
                 call_of([b"SET", key, value, b"PXAT", Decimal::new(date.max(1)).as_slice()])
             }
@@ -358,14 +355,14 @@ impl Write {
     }
 
     fn error(&self, cause: impl Display) -> Failure {
-        let key = quoted(&self.key);
-        Failure::failed(format!("the import is incomplete; cannot write {key}: {cause}"))
+        let key = quote_key(&self.key);
+        Failure::general(format!("the import is incomplete; cannot write {key}: {cause}"))
     }
 
     /// Submits the write's commands one by one, waiting for all but the last, whose ticket it returns.
     fn submit(&self, client: &mut Client) -> Result<Ticket, Failure> {
         let Self { database, ref key, expiry_ms, .. } = *self;
-        if let (Content::String(value), 0, None) = (&self.content, database, expiry_ms) {
+        if let (KeyContent::String(value), 0, None) = (&self.content, database, expiry_ms) {
             return client.submit(Command::Put { key, value }).map_err(|error| self.error(error));
         }
         let mut last = None;

@@ -36,7 +36,7 @@ pub(crate) fn command() -> Command {
         .arg(switch("strict", "Exit with 1 on warnings too"))
         .arg(duration)
         .arg(output_flag())
-        .args(sources::flags())
+        .args(sources::setting_flags())
 }
 
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
@@ -57,12 +57,12 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     if is_json(matches) {
         println!("{}", json!({ "passed": passed, "checks": findings, "disk": disk }));
     } else {
-        print!("{}", table::render(&findings.iter().map(row).collect::<Vec<_>>()));
+        print!("{}", table::render(&findings.iter().map(finding_row).collect::<Vec<_>>()));
     }
     if matches.get_flag("save") {
         let disk =
-            disk.ok_or_else(|| Failure::failed("nothing saved: the disk was not measured"))?;
-        eprintln!("Saved {}", disk.save(&node.data_dir).map_err(Failure::failed)?.display());
+            disk.ok_or_else(|| Failure::general("nothing saved: the disk was not measured"))?;
+        eprintln!("Saved {}", disk.save(&node.data_dir).map_err(Failure::general)?.display());
     }
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -74,8 +74,9 @@ fn check_cpus(config: &NodeConfig, machine: &Machine) -> Finding {
     } else {
         format!("pinned to CPUs {}", cpu_list::format(&cpuset[..cores]))
     };
-    let quota = machine.quota.map(|quota| format!(", cgroup quota {quota}")).unwrap_or_default();
-    let available = machine.quota.map_or(cpuset.len(), |quota| quota.min(cpuset.len()));
+    let quota =
+        machine.cpu_quota.map(|quota| format!(", cgroup quota {quota}")).unwrap_or_default();
+    let available = machine.cpu_quota.map_or(cpuset.len(), |quota| quota.min(cpuset.len()));
     Finding::ok("cpus", format!("--smp {cores}, {placement}{quota}")).warn_if(
         cores > available,
         &format!("Cores will wait for CPU time: set --smp {available}, or allow more CPUs"),
@@ -83,7 +84,7 @@ fn check_cpus(config: &NodeConfig, machine: &Machine) -> Finding {
 }
 
 fn check_memory(config: &NodeConfig, machine: &Machine) -> Finding {
-    let (data, all) = (config.memory_bytes >> 20, machine.memory >> 20);
+    let (data, all) = (config.memory_bytes >> 20, machine.memory_bytes >> 20);
     let half = all / 2;
     Finding::ok("memory", format!("{data} MiB for data, of {all} MiB allowed")).warn_if(
         data > half,
@@ -91,7 +92,7 @@ fn check_memory(config: &NodeConfig, machine: &Machine) -> Finding {
     )
 }
 
-fn row(finding: &Finding) -> [String; 3] {
+fn finding_row(finding: &Finding) -> [String; 3] {
     [finding.grade.label(), finding.name, &finding.message].map(str::to_owned)
 }
 
@@ -102,7 +103,7 @@ mod tests {
 
     #[test]
     fn only_settings_above_cgroup_limits_cause_warnings() {
-        let machine = Machine { cpus: (0..8).collect(), quota: Some(2), memory: 4 << 30 };
+        let machine = Machine { cpus: (0..8).collect(), cpu_quota: Some(2), memory_bytes: 4 << 30 };
         let grades = |file| {
             let mut layers = Layers::new();
             layers.add_file(Path::new("test.toml"), file).unwrap();

@@ -23,19 +23,17 @@ use sunstar_remote::http::{self, Response};
 use sunstar_remote::status;
 
 use crate::base::{ClusterId, ClusterVersion, NodeId};
-use crate::io::{self, GroupReason, NodeConfig, PlacementOperation, PlacementView, StoredMap};
+use crate::io::{self, GroupError, NodeConfig, PlacementOperation, PlacementView, StoredMap};
 use crate::placement::{NodeInfo, Reason, ShardMap};
 use crate::server::config::membership::JoinConfig;
 use crate::server::config::{ClusterInfo, Config};
 
-/// How long a node keeps trying to join the cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_mins(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a node that has already joined waits for a newer shard map at startup.
 const MAP_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a test connection to one of this node's own addresses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of polls between log lines about the join's progress.
 const POLLS_PER_LOG_LINE: u128 = 50;
 
 /// Joins the cluster unless the node is already a member, and returns the configuration to start with.
@@ -43,30 +41,36 @@ const POLLS_PER_LOG_LINE: u128 = 50;
 /// # Errors
 /// If the node cannot start on this machine, or the cluster does not admit it.
 pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, Failure> {
-    let kept = StoredMap::read(&config.settings.node.data_dir).map_err(Failure::failed)?;
-    let home = |StoredMap { cluster, map }| ClusterInfo { cluster, groups: 0, shard_map: map };
+    let kept = StoredMap::read(&config.settings.node.data_dir).map_err(Failure::general)?;
+    let home = |StoredMap { cluster, map }| ClusterInfo { cluster, group_count: 0, shard_map: map };
     let told = match kept.map(|kept| refresh_map(kept, joining)).transpose()? {
         Some(kept) if kept.map.node(joining.node.id).is_none() => {
-            return Err(Failure::failed(format!(
+            return Err(Failure::general(format!(
                 "{} was removed from the cluster: to add it again, empty its data directory",
                 joining.node.id
             )));
         }
-        Some(kept) if is_listed(&kept.map, &joining.node) => kept,
+        Some(kept) if is_in_shard_map(&kept.map, &joining.node) => kept,
         kept => {
             let cluster = kept.as_ref().map(|kept| kept.cluster);
-            io::preflight(&provisional_config(config, joining, cluster)?)
-                .map_err(Failure::failed)?;
+            io::run_preflight(&provisional_config(config, joining, cluster)?)
+                .map_err(Failure::general)?;
             check_client_address(&config.settings.node, &joining.node)?;
             let may_change_address = kept.is_some();
-            let memory = config.settings.node.memory_bytes;
+            let memory_max = config.settings.node.memory_bytes;
             let cluster = cluster.unwrap_or_default();
-            JoinAttempt { config: joining, cluster, memory, may_change_address, is_added: false }
-                .run()?
+            JoinAttempt {
+                config: joining,
+                cluster_id: cluster,
+                memory_max,
+                may_change_address,
+                is_added: false,
+            }
+            .run()?
         }
     };
     let node = config.node_config_for(home(told))?;
-    io::preflight(&node).map_err(Failure::failed)?;
+    io::run_preflight(&node).map_err(Failure::general)?;
     Ok(node)
 }
 
@@ -92,7 +96,7 @@ fn check_client_address(config: &NodeConfig, me: &NodeInfo) -> Result<(), Failur
             .iter()
             .all(|it| call(it).is_err_and(|why| why.kind() == ErrorKind::ConnectionRefused));
     if is_wrong {
-        return Err(Failure::failed(format!(
+        return Err(Failure::general(format!(
             "nothing answers at the client address {client} while this node listens on {}: \
              correct the second half of --join-as, or --client-addr",
             config.client_addr
@@ -104,7 +108,7 @@ fn check_client_address(config: &NodeConfig, me: &NodeInfo) -> Result<(), Failur
 /// Returns the stored shard map, or a newer one if the `--join` node provides it promptly.
 ///
 /// # Errors
-/// If the newer map has this node's ID only because another directory joined under it.
+/// If the newer map has this node's ID only because a node with another data directory joined under that ID.
 fn refresh_map(kept: StoredMap, joining: &JoinConfig) -> Result<StoredMap, Failure> {
     let me = joining.node.id;
     let told = match fetch_map(&joining.seed_address, MAP_REFRESH_TIMEOUT) {
@@ -113,7 +117,7 @@ fn refresh_map(kept: StoredMap, joining: &JoinConfig) -> Result<StoredMap, Failu
     };
     let was_removed = || kept.map.node(me).is_none() || is_removed_after(kept.map.epoch, joining);
     if told.map.node(me).is_some() && was_removed() {
-        return Err(Failure::failed(format!(
+        return Err(Failure::general(format!(
             "this data directory is that of an earlier {me}, which was removed from the cluster: \
              start {me} on its present directory, or check --data-dir and --node-id"
         )));
@@ -131,7 +135,7 @@ fn is_removed_after(epoch: u64, joining: &JoinConfig) -> bool {
 }
 
 /// Returns whether `map` already lists this node with its current addresses.
-fn is_listed(map: &ShardMap, me: &NodeInfo) -> bool {
+fn is_in_shard_map(map: &ShardMap, me: &NodeInfo) -> bool {
     map.node(me.id).is_some_and(|listed| has_same_addresses(listed, me))
 }
 
@@ -149,19 +153,17 @@ pub(super) fn provisional_config(
         io::read_identity(&config.settings.node.data_dir).map(|superblock| superblock.cluster);
     let shard_map = ShardMap::initial(vec![joining.node.clone()], 1).map_err(Failure::usage)?;
     let cluster = cluster.or(found).unwrap_or(ClusterId(1));
-    config.node_config_for(ClusterInfo { cluster, groups: 0, shard_map })
+    config.node_config_for(ClusterInfo { cluster, group_count: 0, shard_map })
 }
 
-/// The state of a node's attempt to join a cluster.
 struct JoinAttempt<'a> {
     config: &'a JoinConfig,
     /// The cluster ID from the data directory, or else from the first response. Zero until one is known.
-    cluster: ClusterId,
+    cluster_id: ClusterId,
     /// The node's `--memory`.
-    memory: u64,
+    memory_max: u64,
     /// Whether the node was a member before, in which case it may change its addresses.
     may_change_address: bool,
-    /// Whether the shard master has confirmed adding this node.
     is_added: bool,
 }
 
@@ -193,13 +195,13 @@ impl JoinAttempt<'_> {
             Ok(told) => told,
             Err(cause) => return Ok(Err(cause)),
         };
-        if !self.cluster.accepts(told.cluster) {
-            return Err(Failure::failed(format!(
+        if !self.cluster_id.accepts(told.cluster) {
+            return Err(Failure::general(format!(
                 "cluster {:016x} answers at {}, but this node belongs to cluster {:016x}: check --join and --data-dir",
-                told.cluster.0, self.config.seed_address, self.cluster.0
+                told.cluster.0, self.config.seed_address, self.cluster_id.0
             )));
         }
-        self.cluster = told.cluster;
+        self.cluster_id = told.cluster;
         let me = &self.config.node;
         if !self.is_added {
             self.check_no_conflict(&told.map)?;
@@ -210,28 +212,27 @@ impl JoinAttempt<'_> {
         if self.is_added {
             return Ok(Err("the node that was asked does not know yet of this one".to_owned()));
         }
-        let waits_for = match self.add() {
+        let waits_for = match self.request_add_node() {
             Ok(_) => None,
             Err(AdminError::NoResponse(cause) | AdminError::Starting(cause)) => Some(cause),
             Err(AdminError::Refused(refusal)) => match refusal.reason {
-                GroupReason::NoChange => None,
-                GroupReason::NoLeader | GroupReason::NotReady => Some(refusal.message),
-                _ => return Err(Failure::failed(AdminError::Refused(refusal).text())),
+                GroupError::NoChange => None,
+                GroupError::NoLeader | GroupError::NotReady => Some(refusal.message),
+                _ => return Err(Failure::general(AdminError::Refused(refusal).text())),
             },
         };
         self.is_added = waits_for.is_none();
         Ok(Err(waits_for.unwrap_or_else(|| "it was added".to_owned())))
     }
 
-    /// Asks the shard master to add this node.
-    fn add(&self) -> Result<PlacementView, AdminError> {
+    fn request_add_node(&self) -> Result<PlacementView, AdminError> {
         let NodeInfo { id, client_address, peer_address } = self.config.node.clone();
         let zone = self.config.zone.clone();
         let status = status::fetch(&self.config.seed_address, false)?;
         let memory = status
             .version()
             .is_none_or(|it| it.rules().takes_memory_of_new_nodes())
-            .then_some(self.memory);
+            .then_some(self.memory_max);
         let operation =
             PlacementOperation::AddNode { node: id, client_address, peer_address, zone, memory };
         let body = serde_json::to_string(&operation).expect("an operation is plain data");
@@ -248,15 +249,15 @@ impl JoinAttempt<'_> {
                     || other.client_address == me.client_address)
         };
         if let Some(other) = map.nodes.iter().find(taken) {
-            return Err(Failure::failed(format!(
+            return Err(Failure::general(format!(
                 "{} has one of the addresses {} and {} already: check --node-id and the addresses",
                 other.id, me.peer_address, me.client_address
             )));
         }
         let Some(listed) = map.node(me.id) else { return Ok(()) };
         let (node, peer, client) = (me.id, &listed.peer_address, &listed.client_address);
-        if is_up(node, through)? {
-            return Err(Failure::failed(format!(
+        if is_node_up(node, through)? {
+            return Err(Failure::general(format!(
                 "{node} is in the cluster already, at {peer} and {client}, and up: take another \
                  --node-id, or stop that one first"
             )));
@@ -264,7 +265,7 @@ impl JoinAttempt<'_> {
         if self.may_change_address || has_same_addresses(listed, me) {
             return Ok(());
         }
-        Err(Failure::failed(format!(
+        Err(Failure::general(format!(
             "{node} is in the cluster already, at {peer} and {client}, and this data directory is not \
              its: take another --node-id, or check --data-dir. If its data is lost, start it where it \
              was, and let it in with `sunstar ctl member replace {node}`"
@@ -273,7 +274,7 @@ impl JoinAttempt<'_> {
 }
 
 /// Returns whether `node` is up, according to the node at the address `through`.
-fn is_up(node: NodeId, through: &str) -> Result<bool, Failure> {
+fn is_node_up(node: NodeId, through: &str) -> Result<bool, Failure> {
     let status = status::fetch(through, false).map_err(|why| Failure::unreachable(why.cause()))?;
     let is_it = |json: &serde_json::Value| json["node"].as_u64() == Some(node.0);
     let is_up = |peer: &serde_json::Value| is_it(peer) && peer["up"].as_bool() == Some(true);
@@ -296,5 +297,5 @@ fn fetch_map(address: &str, timeout: Duration) -> Result<Result<StoredMap, Strin
         ),
         Err(error) => (error.kind() == ErrorKind::PermissionDenied, format!("{address}: {error}")),
     };
-    if is_refused { Err(Failure::failed(cause)) } else { Ok(Err(cause)) }
+    if is_refused { Err(Failure::general(cause)) } else { Ok(Err(cause)) }
 }

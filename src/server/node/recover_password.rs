@@ -14,7 +14,7 @@ use crate::server::config::{Config, sources};
 pub(crate) fn command() -> Command {
     Command::new("recover-password")
         .about("On a stopped node: give the default user all rights and the --password-file")
-        .args(sources::flags())
+        .args(sources::setting_flags())
 }
 
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
@@ -22,7 +22,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     let password = config.settings.password().map_err(Failure::usage)?;
     let password =
         password.ok_or_else(|| Failure::usage("name the new password with --password-file"))?;
-    reset_default_user(&config.node_config()?, Digest::of(&password)).map_err(Failure::failed)?;
+    reset_default_user(&config.node_config()?, Digest::new(&password)).map_err(Failure::general)?;
     println!(
         "the default user has the new password and all rights: start the node, and the others will follow"
     );

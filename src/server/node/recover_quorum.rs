@@ -8,7 +8,7 @@ use sunstar_cli::failure::Failure;
 
 use super::logging;
 use crate::base::{GroupId, NodeId};
-use crate::io::{OfflineNode, Override, Survivor};
+use crate::io::{OfflineNode, Survivor, VoterOverride};
 use crate::placement::{META, ShardMap, slots_text};
 use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
@@ -26,7 +26,7 @@ pub(crate) fn command() -> Command {
              survive, stop them all and use the one whose last entry has the highest term, then \
              the highest index.",
         )
-        .args(sources::flags())
+        .args(sources::setting_flags())
         .arg(
             Arg::new(GROUP_FLAG)
                 .long(GROUP_FLAG)
@@ -60,9 +60,7 @@ pub(crate) fn command() -> Command {
         )
 }
 
-/// The flag that lists the groups to recover.
 const GROUP_FLAG: &str = "group";
-/// The flag that lists the new voters.
 const VOTERS_FLAG: &str = "voters";
 /// The flag that lists the groups with no surviving replica.
 const ABANDON_FLAG: &str = "abandon";
@@ -72,13 +70,13 @@ const CONFIRM_FLAG: &str = "i-understand-that-data-may-be-lost";
 /// Shows the state of this node's replicas and, if confirmed, makes `--voters` the only members of each group.
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let config = &Config::from_layers(&sources::collect(file, matches)?, &Machine::detect())?;
-    _ = logging::start(&config.settings);
+    _ = logging::init(&config.settings);
     let voters = matches.get_many::<NodeId>(VOTERS_FLAG).expect("required");
     let voters: Vec<NodeId> = voters.copied().collect();
     let node = OfflineNode::open(config.node_config()?);
-    let node = node.map_err(Failure::failed)?;
-    let here = node.surviving_replicas().map_err(Failure::failed)?;
-    let forcing = Override::new(&voters, &abandoned_groups(matches, &here)?, &here);
+    let node = node.map_err(Failure::general)?;
+    let here = node.surviving_replicas().map_err(Failure::general)?;
+    let forcing = VoterOverride::new(&voters, &abandoned_groups(matches, &here)?, &here);
     let survivors = selected_replicas(matches, here)?;
     for survivor in &survivors {
         println!("found {}", describe_replica(survivor));
@@ -95,7 +93,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
         )));
     }
     for Survivor { group, .. } in survivors {
-        let forced = node.force_voters(group, &forcing).map_err(Failure::failed)?;
+        let forced = node.force_voters(group, &forcing).map_err(Failure::general)?;
         tracing::warn!(
             %group,
             voters = format_nodes(&voters),
@@ -140,7 +138,6 @@ fn print_consequences(survivors: &[Survivor], map: &ShardMap) {
     }
 }
 
-/// Returns the validated groups of `--abandon`.
 fn abandoned_groups(matches: &ArgMatches, here: &[Survivor]) -> Result<Vec<GroupId>, Failure> {
     let groups: Vec<GroupId> =
         matches.get_many(ABANDON_FLAG).into_iter().flatten().copied().collect();

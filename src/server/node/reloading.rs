@@ -14,7 +14,6 @@ use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
 use crate::tls::NodeFiles;
 
-/// The inputs from which a reload reads the configuration again.
 pub(super) struct ConfigSources {
     pub file: Option<PathBuf>,
     pub flags: ArgMatches,
@@ -25,7 +24,6 @@ pub(super) struct ConfigSources {
 /// The largest file that is watched for changes. Larger files are rejected when loaded anyway.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 
-/// The settings of a running node.
 pub(super) struct LiveSettings {
     sources: ConfigSources,
     set_filter: SetLogFilter,
@@ -37,7 +35,6 @@ pub(super) struct LiveSettings {
     config: Config,
     /// The security settings most recently sent to the cores.
     security: Security,
-    /// Watches the certificate files for changes.
     tls_watch: FileWatch,
     password_watch: FileWatch,
 }
@@ -72,16 +69,16 @@ impl LiveSettings {
     /// form, so a rolling switch would partition the cluster at the next reconnect.
     fn check_cert_compatible(&self, config: &Config, newer: &Security) -> Result<(), String> {
         let forms = self.security.tls.as_ref().zip(newer.tls.as_ref());
-        let changes = forms.is_some_and(|(old, new)| old.is_nonstandard != new.is_nonstandard);
+        let changes = forms.is_some_and(|(old, new)| old.nonstandard_cert != new.nonstandard_cert);
         if changes && !config.membership.is_single_node() && !config.settings.tls_lenient_peers {
             return Err("one of the old and the new certificate is for servers only or has no subjectAltName, \
                         so nodes would refuse each other: set tls.lenient_peers on all nodes first"
                 .to_owned());
         }
-        // Check a single-node configuration too, because other nodes may have joined since.
+        // Check the certificate's host names even on a single initial node, as other nodes may have joined since.
         if let Some((old, new)) = forms
             && old.covers_node_addresses
-            && !(new.covers_node_addresses || new.is_nonstandard)
+            && !(new.covers_node_addresses || new.nonstandard_cert)
             && let Some(warning) = &new.warning
         {
             return Err(format!(
@@ -92,21 +89,22 @@ impl LiveSettings {
     }
 
     fn unapplied_changes(&self, newer: &Layers, security: &Security) -> Vec<UnappliedSetting> {
-        let fixed =
-            self.startup_layers.changes(newer).filter(|setting| !setting.is_reloadable).map(
-                |setting| {
-                    let reason = "it takes effect at the next start: restart the node".to_owned();
-                    UnappliedSetting { setting: setting.name, reason }
-                },
-            );
+        let fixed = self
+            .startup_layers
+            .changed_settings(newer)
+            .filter(|setting| !setting.is_reloadable)
+            .map(|setting| {
+                let reason = "it takes effect at the next start: restart the node".to_owned();
+                UnappliedSetting { setting: setting.name, reason }
+            });
         let overridden =
             self.startup_layers.overridden(newer).map(|(setting, origin)| UnappliedSetting {
                 setting,
                 reason: format!("the {origin} overrides the file: restart the node without it"),
             });
         // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
-        let is_password_gone = self.security.policy.first_password.is_some()
-            && security.policy.first_password.is_none();
+        let is_password_gone = self.security.auth_policy.first_password.is_some()
+            && security.auth_policy.first_password.is_none();
         fixed.chain(overridden).chain(is_password_gone.then(UnappliedSetting::password)).collect()
     }
 }
@@ -140,7 +138,7 @@ impl Reload for LiveSettings {
     /// Reloads changed certificates, but not the configuration file, which may hold edits meant for later.
     fn renew(&mut self) -> Option<Security> {
         if self.password_watch.has_settled_change() {
-            self.password_watch.accept();
+            self.password_watch.mark_accepted();
             tracing::warn!(
                 "the password file has changed, which changes no password: use `sunstar ctl user set`"
             );
@@ -154,7 +152,7 @@ impl Reload for LiveSettings {
         });
         match renewed {
             Ok(security) => {
-                self.tls_watch.accept();
+                self.tls_watch.mark_accepted();
                 tracing::info!("the certificates' files have changed, and are in use now");
                 warn_of_certificates(&security);
                 self.security = security.clone();
@@ -212,7 +210,7 @@ impl FileWatch {
         self.last_seen_hash == before && self.last_seen_hash != self.active_hash
     }
 
-    const fn accept(&mut self) {
+    const fn mark_accepted(&mut self) {
         (self.active_hash, self.rejected_hash) = (self.last_seen_hash, None);
     }
 
@@ -249,7 +247,7 @@ mod tests {
         }
         assert!(watch.has_settled_change() && watch.mark_rejected());
         assert!(watch.has_settled_change() && !watch.mark_rejected(), "tried again, logged once");
-        watch.accept();
+        watch.mark_accepted();
         assert!(!watch.has_settled_change());
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn command() -> Command {
              SIGHUP reloads the log level, the certificates and the [security] settings. \
              Changed certificate files are read again without a signal.",
         )
-        .args(sources::flags())
+        .args(sources::setting_flags())
         .arg(
             Arg::new(EXIT_WITH_PARENT)
                 .long(EXIT_WITH_PARENT)
@@ -51,11 +51,11 @@ pub(crate) fn run(
     let layers = sources::collect(file.as_deref(), matches)?;
     let config = Config::from_layers(&layers, &machine)?;
     // No other thread exists yet, so all threads inherit this CPU affinity.
-    machine.set_affinity(&config.settings.node.cpuset).map_err(Failure::failed)?;
+    machine.set_affinity(&config.settings.node.cpuset).map_err(Failure::general)?;
     if let Some(&parent) = matches.get_one::<i32>(EXIT_WITH_PARENT) {
-        exit_with_parent(parent).map_err(Failure::failed)?;
+        exit_with_parent(parent).map_err(Failure::general)?;
     }
-    let refilter = logging::start(&config.settings);
+    let refilter = logging::init(&config.settings);
     let (running, security, access) = LiveSettings::start(
         ConfigSources { file, flags: matches.clone(), machine },
         layers,
@@ -64,7 +64,7 @@ pub(crate) fn run(
     )
     .map_err(Failure::usage)?;
     connection::set_auth_and_tls(access);
-    let reloader = Reloader::spawn(running).map_err(Failure::failed)?;
+    let reloader = Reloader::spawn(running).map_err(Failure::general)?;
     let on_signal = reloader.clone();
     io::on_hangup(move || match on_signal.reload() {
         Ok(_) => {
@@ -74,7 +74,7 @@ pub(crate) fn run(
         }
         Err(error) => tracing::error!(error, "SIGHUP: the settings stay as they were"),
     })
-    .map_err(Failure::failed)?;
+    .map_err(Failure::general)?;
     let node = match &config.membership {
         Membership::Initial(_) => config.node_config()?,
         Membership::Joining(joining) => joining::join(&config, joining)?,
@@ -92,14 +92,14 @@ pub(crate) fn run(
     match ended {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error @ RunError::ClusterExists) => {
-            Err(Failure::failed(format!("{error}: {}", start_again())))
+            Err(Failure::general(format!("{error}: {}", restart_process())))
         }
-        Err(error) => Err(Failure::failed(error)),
+        Err(error) => Err(Failure::general(error)),
     }
 }
 
 /// Re-executes this program with the same arguments. Returns only if that fails.
-fn start_again() -> std::io::Error {
+fn restart_process() -> std::io::Error {
     match std::env::current_exe() {
         Ok(program) => process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
         Err(error) => error,

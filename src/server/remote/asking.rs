@@ -4,7 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
-use sunstar_admin::{GroupReason, GroupRefusal};
+use sunstar_admin::{GroupError, GroupRefusal};
 use sunstar_cli::failure::Failure;
 
 use super::http;
@@ -13,7 +13,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// An effectively infinite timeout. A much longer one would overflow `Instant`.
 const TIMEOUT_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// The advice shown when no node responds.
 const NO_RESPONSE_HINT: &str = "see whether the node runs, or name one that does with --admin-addr";
 
 /// The reason why a request to an admin port failed.
@@ -30,7 +29,7 @@ pub enum AdminError {
 /// Posts `body` to the node at `address`, and parses its JSON response.
 ///
 /// # Errors
-/// If the node does not answer, or refuses.
+/// If the node does not respond, or rejects the request.
 pub fn post_json<T: DeserializeOwned>(
     address: &str,
     path: &str,
@@ -75,7 +74,7 @@ impl AdminError {
             let (message, remedy) =
                 ("this needs version 5 of the cluster", "finish the upgrade of all nodes");
             Self::Refused(GroupRefusal {
-                reason: GroupReason::Refused,
+                reason: GroupError::Refused,
                 message: message.into(),
                 remedy: remedy.into(),
             })

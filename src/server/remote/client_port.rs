@@ -6,7 +6,7 @@ use sunstar_cli::ports;
 use sunstar_client::Options;
 use sunstar_client::blocking::{Client, ConnectError};
 
-use super::connection::access;
+use super::connection::security;
 use super::identity;
 
 const WRONG_PORT_HINT: &str = "--target takes a node's --client-addr (port 7400 by default)";
@@ -15,9 +15,9 @@ const WRONG_PORT_HINT: &str = "--target takes a node's --client-addr (port 7400 
 ///
 /// # Errors
 /// If every address speaks another protocol, or the nodes refuse the client.
-pub fn check(addresses: &[String]) -> Result<(), Failure> {
+pub fn check_targets(addresses: &[String]) -> Result<(), Failure> {
     let options = Options { operation_timeout: ports::PROBE_DELAY, ..Options::default() };
-    match Client::connect_with(addresses, options, access()) {
+    match Client::connect_with(addresses, options, security()) {
         Err(ConnectError::Unreachable { .. }) => {}
         outcome => return outcome.map(drop).map_err(Failure::unreachable),
     }
@@ -33,13 +33,13 @@ pub fn check(addresses: &[String]) -> Result<(), Failure> {
 pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
     let identify = |address: &str| {
         let options = Options { operation_timeout: ports::PROBE_DELAY, ..Options::default() };
-        Some(Client::connect_with(&[address], options, access()).ok()?.cluster())
+        Some(Client::connect_with(&[address], options, security()).ok()?.cluster())
     };
     match identity::common_cluster(addresses, identify) {
-        Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), access())
+        Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), security())
             .map(|client| client.cluster())
             .map_err(Failure::unreachable),
-        found => found.map_err(|cause| Failure::failed(format!("{cause}; check --target"))),
+        found => found.map_err(|cause| Failure::general(format!("{cause}; check --target"))),
     }
 }
 
@@ -48,7 +48,7 @@ pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
 /// # Errors
 /// If every address speaks another protocol.
 pub fn check_protocol(addresses: &[String]) -> Result<(), Failure> {
-    let wrong = ports::describe_mismatch(addresses, false, access());
+    let wrong = ports::describe_mismatch(addresses, false, security());
     wrong.map_or(Ok(()), |wrong| {
         Err(Failure::unreachable(format!("wrong port: {wrong}; {WRONG_PORT_HINT}")))
     })

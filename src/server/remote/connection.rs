@@ -1,4 +1,4 @@
-//! Connections to nodes, as the user and with the certificates that the command was given.
+//! Opens connections to nodes, with the credentials and certificates from the command line.
 
 use std::io;
 use std::sync::OnceLock;
@@ -17,7 +17,7 @@ pub fn set_auth_and_tls(access: Access) {
 }
 
 /// Returns the credentials and TLS settings set by `set_auth_and_tls`, or the defaults.
-pub fn access() -> &'static Access {
+pub fn security() -> &'static Access {
     AUTH_AND_TLS.get_or_init(Access::default)
 }
 
@@ -26,5 +26,5 @@ pub fn access() -> &'static Access {
 /// # Errors
 /// If the connection is not accepted within `timeout`.
 pub fn connect(address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-    ports::connect(address, access(), timeout)
+    ports::connect(address, security(), timeout)
 }

@@ -21,7 +21,7 @@ use sunstar_base::ClusterId;
 use sunstar_client::Credentials;
 use sunstar_tls::{Stream, explain};
 
-use super::connection::{access, connect};
+use super::connection::{connect, security};
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -78,25 +78,25 @@ pub(crate) fn send(
     if cluster != ClusterId(0) {
         request = request.header(CLUSTER_HEADER, format!("{:016x}", cluster.0));
     }
-    Ok(exchange(connect(address, timeout)?, address, request, body.unwrap_or_default())?.0)
+    Ok(send_request(connect(address, timeout)?, address, request, body.unwrap_or_default())?.0)
 }
 
 /// Sends a GET, and also returns the node's cluster ID.
 pub(crate) fn probe(address: &str, path: &str, timeout: Duration) -> io::Result<TaggedReply> {
-    exchange(connect(address, timeout)?, address, Request::get(path), "")
+    send_request(connect(address, timeout)?, address, Request::get(path), "")
 }
 
 /// A response and the cluster ID in its headers. Nodes omit the ID while starting, and before release 0.1.5.
 type TaggedReply = (Response, Option<ClusterId>);
 
-fn exchange(
+fn send_request(
     stream: Box<dyn Stream>,
     address: &str,
     request: Builder,
     body: &str,
 ) -> io::Result<TaggedReply> {
     let mut request = request.header(HOST, address).header(CONNECTION, "close");
-    if let Some((user, password)) = access().credentials.as_ref().map(Credentials::parts) {
+    if let Some((user, password)) = security().credentials.as_ref().map(Credentials::parts) {
         let login = BASE64_STANDARD.encode([user, password].join(&b':'));
         request = request.header(AUTHORIZATION, format!("Basic {login}"));
     }

@@ -57,7 +57,6 @@ pub(crate) fn query_cluster_id(address: &str) -> Option<ClusterId> {
     })
 }
 
-/// Extracts the cluster ID from a `/status` response.
 pub(crate) fn id_in_status(status: &Value) -> Option<ClusterId> {
     u64::from_str_radix(status["cluster"].as_str()?, 16).ok().map(ClusterId)
 }

@@ -8,7 +8,7 @@ use clap::{Arg, ArgMatches, Command};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sunstar_admin::{
-    GroupMembers, GroupOperation, GroupReason, GroupRefusal, PlacementOperation, PlacementView,
+    GroupError, GroupMembers, GroupOperation, GroupRefusal, PlacementOperation, PlacementView,
     Replacement, UserOperation, UsersAndSettings,
 };
 use sunstar_base::collections::ColdSort;
@@ -52,7 +52,7 @@ pub struct MasterClient {
     /// does not wait for the same node each time.
     unresponsive: RefCell<Vec<String>>,
     /// The ID of the first cluster that responded, or zero. Nodes of other clusters are then treated as unresponsive.
-    cluster: Cell<ClusterId>,
+    cluster_id: Cell<ClusterId>,
     /// Whether all addresses have been probed without finding two different clusters.
     is_single_cluster: Cell<bool>,
 }
@@ -65,22 +65,22 @@ impl MasterClient {
     }
 
     fn new(addresses: Vec<String>) -> Self {
-        let (unresponsive, cluster, is_single_cluster) = Default::default();
-        Self { addresses, unresponsive, cluster, is_single_cluster }
+        let (unresponsive, cluster_id, is_single_cluster) = Default::default();
+        Self { addresses, unresponsive, cluster_id, is_single_cluster }
     }
 
     /// Returns the cluster's ID, for verifying connections to its other ports.
     ///
     /// # Errors
-    /// If nobody answers, or different clusters do.
-    pub fn cluster(&self) -> Result<ClusterId, AdminError> {
+    /// If no node responds, or the nodes belong to different clusters.
+    pub fn cluster_id(&self) -> Result<ClusterId, AdminError> {
         self.check_single_cluster()?;
-        if self.cluster.get() == ClusterId(0) {
+        if self.cluster_id.get() == ClusterId(0) {
             let unnamed =
                 || AdminError::NoResponse("the node's status names no cluster".to_owned());
-            self.cluster.set(identity::id_in_status(&self.get("/status")?).ok_or_else(unnamed)?);
+            self.cluster_id.set(identity::id_in_status(&self.get("/status")?).ok_or_else(unnamed)?);
         }
-        Ok(self.cluster.get())
+        Ok(self.cluster_id.get())
     }
 
     /// The addresses, in the order in which to try them.
@@ -122,7 +122,7 @@ impl MasterClient {
     /// As for `request`.
     pub fn ensure(&self, operation: &PlacementOperation) -> Result<PlacementView, AdminError> {
         match self.request(operation) {
-            Err(why) if why.has_reason(GroupReason::NoChange) => {
+            Err(why) if why.has_reason(GroupError::NoChange) => {
                 eprintln!("nothing to do: the cluster is already in that state");
                 self.placement()
             }
@@ -203,14 +203,14 @@ impl MasterClient {
         self.check_single_cluster()?;
         self.try_each(
             |address| self.send(address, &path, Some(&body), timeout),
-            |it| it.can_retry() || it.is_no_response() || it.has_reason(GroupReason::UnknownNode),
+            |it| it.can_retry() || it.is_no_response() || it.has_reason(GroupError::UnknownNode),
         )
     }
 
-    /// Changes the users, or lists them.
+    /// Applies `operation` to the ACL users, or lists them if it is `None`.
     ///
     /// # Errors
-    /// If nobody answers, or it is refused.
+    /// If no node responds, or the request is rejected.
     pub fn users(&self, operation: Option<&UserOperation>) -> Result<Value, AdminError> {
         let Some(operation) = operation else { return self.get("/users") };
         self.check_single_cluster()?;
@@ -222,7 +222,7 @@ impl MasterClient {
     /// Returns each node's ID and whether it is up, as seen by one node.
     ///
     /// # Errors
-    /// If nobody answers.
+    /// If no node responds.
     pub fn liveness(&self) -> Result<Vec<(u64, bool)>, AdminError> {
         let ask = |address: &str| status::fetch(address, false);
         let status = self.try_each(ask, AdminError::is_no_response)?;
@@ -273,7 +273,10 @@ impl MasterClient {
         body: Option<&str>,
         timeout: Duration,
     ) -> Result<T, AdminError> {
-        parse_json_response(address, http::send(self.cluster.get(), address, path, body, timeout))
+        parse_json_response(
+            address,
+            http::send(self.cluster_id.get(), address, path, body, timeout),
+        )
     }
 
     /// Returns whether a node reports being ready. Fails if it does not respond or belongs to another cluster.
@@ -288,9 +291,9 @@ impl MasterClient {
 
     /// Remembers the first cluster ID found, and fails for any other. Zero means unknown and is ignored.
     fn pin_cluster(&self, found: ClusterId) -> Result<(), String> {
-        match self.cluster.get() {
+        match self.cluster_id.get() {
             _ if found == ClusterId(0) => {}
-            meant if meant.accepts(found) => self.cluster.set(found),
+            meant if meant.accepts(found) => self.cluster_id.set(found),
             meant => {
                 return Err(format!(
                     "another cluster answers: {:016x}, not {:016x}",
@@ -309,7 +312,7 @@ impl MasterClient {
         let found = identity::common_cluster(&self.addresses, identity::query_cluster_id);
         found.and_then(|it| self.pin_cluster(it)).map_err(|message| {
             let remedy = "name only one cluster's nodes in --admin-addr".to_owned();
-            AdminError::Refused(GroupRefusal { reason: GroupReason::Refused, message, remedy })
+            AdminError::Refused(GroupRefusal { reason: GroupError::Refused, message, remedy })
         })?;
         self.is_single_cluster.set(true);
         Ok(())
@@ -319,11 +322,11 @@ impl MasterClient {
 impl AdminError {
     /// Returns whether the request definitely was not applied and a retry may succeed.
     pub fn can_retry(&self) -> bool {
-        self.has_reason(GroupReason::NoLeader) || self.has_reason(GroupReason::NotReady)
+        self.has_reason(GroupError::NoLeader) || self.has_reason(GroupError::NotReady)
     }
 
-    /// Chooses between two nodes' errors. A recovering node's failure must not hide an earlier retryable error, which
-    /// means that an election is worth waiting for.
+    /// Returns `earlier` if it is retryable and this error is a missing response; otherwise this error. A recovering
+    /// node must not hide that an election is worth waiting for.
     fn prefer_retryable(self, earlier: Option<Self>) -> Self {
         earlier.filter(|it| self.is_no_response() && it.can_retry()).unwrap_or(self)
     }
@@ -334,7 +337,7 @@ impl AdminError {
     }
 
     /// Returns whether the request was rejected for `reason`.
-    pub fn has_reason(&self, reason: GroupReason) -> bool {
+    pub fn has_reason(&self, reason: GroupError) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.reason == reason)
     }
 }
@@ -396,7 +399,7 @@ mod tests {
     fn a_recovering_node_does_not_end_the_wait_for_an_election() {
         let recovering = || AdminError::Starting("answered 503: recovering".to_owned());
         let (message, remedy) = (String::new(), String::new());
-        let refusal = GroupRefusal { reason: GroupReason::NoLeader, message, remedy };
+        let refusal = GroupRefusal { reason: GroupError::NoLeader, message, remedy };
         assert!(recovering().prefer_retryable(Some(AdminError::Refused(refusal))).can_retry());
         assert!(!recovering().prefer_retryable(None).can_retry());
     }

@@ -52,8 +52,8 @@ pub fn fetch(address: &str, with_hash: bool) -> Result<NodeStatus, AdminError> {
     Ok(NodeStatus { json, is_ready: ready.code == 200, reason })
 }
 
-/// Says which nodes belong to which cluster, if they do not all belong to one.
-pub fn different_clusters<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
+/// Returns a message that lists each cluster's nodes, or `Deleted` if all nodes are in one cluster.
+pub fn cluster_mismatch<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
     let mut members = BTreeMap::<&str, Vec<String>>::new();
     for NodeStatus { json, .. } in nodes {
         if let Some(cluster) = json["cluster"].as_str() {

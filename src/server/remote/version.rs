@@ -37,8 +37,8 @@ pub fn probe_backup_formats(client: &mut Client) -> Result<ClusterVersion, Failu
     if !version.rules().loads_piece_format_5() {
         return Ok(version);
     }
-    // Every version rejects a piece that ends after its format number, so this write changes nothing. Version 5
-    // rejects the number itself, in words that cannot change, because replies are part of the replicated state.
+    // This write changes nothing: every cluster version rejects a chunk that ends after its format number. Version 5
+    // rejects the number itself, with an error text that is fixed because replies are replicated state.
     let call = &call_of([&b"LOADSLOT"[..], b"0", &6_u16.to_le_bytes()]);
     let probe = Command::CallSlot { slot: Slot::of_key(b"k"), call, reads: false };
     let is_fifth = error_reply(client, probe)?.ends_with("reads formats 2 to 5");
@@ -47,12 +47,12 @@ pub fn probe_backup_formats(client: &mut Client) -> Result<ClusterVersion, Failu
 
 /// Runs `probe`, and returns the text of its error reply. The text is empty if the probe succeeded or was not permitted.
 fn error_reply(client: &mut Client, probe: Command<'_>) -> Result<String, Failure> {
-    let ticket = client.submit(probe).map_err(Failure::failed)?;
+    let ticket = client.submit(probe).map_err(Failure::general)?;
     match client.wait(ticket).and_then(Answer::into_reply).map(|reply| reply.value) {
         Ok(Reply::Error(error)) => Ok(error),
         Ok(_) | Err(ClientError::Rejected(Rejection::Malformed)) => Ok(String::new()),
         Err(error) => {
-            Err(Failure::failed(format!("cannot detect the version of the target: {error}")))
+            Err(Failure::general(format!("cannot detect the version of the target: {error}")))
         }
     }
 }

@@ -39,7 +39,7 @@ impl Client {
                 return Err(duplicate_outcome(self.id, &completion, now));
             };
             match completion.outcome {
-                Outcome::Unknown(Doubt::Forgotten) => return Err(lost_result(&begun, now)),
+                Outcome::Unknown(Doubt::Forgotten) => return Err(lost_result_failure(&begun, now)),
                 Outcome::Unknown(_) if begun.operation.is_read() => {
                     return Err(unknown_read(&begun, now));
                 }
@@ -52,9 +52,9 @@ impl Client {
                     let outcome =
                         reply.as_ref().and_then(|reply| guise.decode_reply(reply, &applied));
                     let Some(outcome) = outcome else {
-                        return Err(invalid_reply(&begun, applied.value, now));
+                        return Err(invalid_reply_failure(&begun, applied.value, now));
                     };
-                    if let Some((call, sequence)) = guise.retry
+                    if let Some((call, sequence)) = guise.once_request
                         && self.random.u32(0..4) == 0
                     {
                         let (due_at, key) =
@@ -119,8 +119,8 @@ fn check_unrecorded_reply(
         return Err(failure("the reply to a call cannot be read"));
     };
     match (aside, reply) {
-        (Purpose::Open, Reply::Bulk(token)) => Ok(Some(token)),
-        (Purpose::Open, _) => Err(failure("a token was not given")),
+        (Purpose::OpenSession, Reply::Bulk(token)) => Ok(Some(token)),
+        (Purpose::OpenSession, _) => Err(failure("a token was not given")),
         (Purpose::Retry(told), _) if told != applied.value => {
             Err(failure("a command that is to happen once was told something else the second time"))
         }
@@ -128,8 +128,7 @@ fn check_unrecorded_reply(
     }
 }
 
-/// Builds the failure for a reply that is impossible for its operation.
-fn invalid_reply(begun: &Begun, reply: &[u8], now: Time) -> Failure {
+fn invalid_reply_failure(begun: &Begun, reply: &[u8], now: Time) -> Failure {
     let reply = String::from_utf8_lossy(reply);
     let what = "an operation has a reply that is none to it";
     client_failure(begun.client, now, what, format!("{begun:?}: {reply:?}"))
@@ -141,7 +140,7 @@ fn unknown_read(begun: &Begun, now: Time) -> Failure {
 }
 
 /// Builds the failure for a result that a group discarded before the client acknowledged it.
-fn lost_result(begun: &Begun, now: Time) -> Failure {
+fn lost_result_failure(begun: &Begun, now: Time) -> Failure {
     let what = "a group forgot a result that was still awaited";
     client_failure(begun.client, now, what, format!("{begun:?}"))
 }

@@ -15,23 +15,21 @@ use std::ops::Range;
 use sunstar_wal::BLOCK;
 
 /// The size of an atomic disk write, in bytes.
-pub(super) const SECTOR: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 
 const ZEROES: [u8; BLOCK] = [0; BLOCK];
 
-/// One file's bytes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FileContents {
     /// The file's length, including unsynced writes.
     length: u64,
-    /// The file's length on the durable medium.
     durable_length: u64,
     /// The current contents, by block number. Missing blocks are zeros.
     blocks: BTreeMap<u64, Box<[u8; BLOCK]>>,
     /// The durable contents of each sector with unsynced writes, by sector number. `None` means zeros.
-    unsynced: BTreeMap<u64, Option<Box<[u8; SECTOR]>>>,
+    unsynced_sectors: BTreeMap<u64, Option<Box<[u8; SECTOR_BYTES]>>>,
     /// Blocks that the medium cannot read, until they are written again.
-    unreadable: BTreeSet<u64>,
+    unreadable_blocks: BTreeSet<u64>,
 }
 
 /// The medium cannot read a block.
@@ -51,28 +49,26 @@ impl FileContents {
 
     /// Writes into the cache: durable with the next `sync`.
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
-        for (at, piece) in chunks(offset, bytes, SECTOR) {
-            let sector = at / SECTOR as u64;
-            if !self.unsynced.contains_key(&sector) {
+        for (at, piece) in chunks(offset, bytes, SECTOR_BYTES) {
+            let sector = at / SECTOR_BYTES as u64;
+            if !self.unsynced_sectors.contains_key(&sector) {
                 let before = self.sector(sector).copied().map(Box::new);
-                self.unsynced.insert(sector, before);
+                self.unsynced_sectors.insert(sector, before);
             }
             self.write_in_sector(at, piece);
         }
     }
 
-    /// Writes durably.
     pub(super) fn write_durably(&mut self, offset: u64, bytes: &[u8]) {
-        for (at, piece) in chunks(offset, bytes, SECTOR) {
-            self.unsynced.remove(&(at / SECTOR as u64));
+        for (at, piece) in chunks(offset, bytes, SECTOR_BYTES) {
+            self.unsynced_sectors.remove(&(at / SECTOR_BYTES as u64));
             self.write_in_sector(at, piece);
         }
         self.durable_length = self.durable_length.max(offset + bytes.len() as u64);
     }
 
-    /// Makes the file's contents and length durable.
     pub(super) fn sync(&mut self) {
-        self.unsynced.clear();
+        self.unsynced_sectors.clear();
         self.durable_length = self.length;
     }
 
@@ -86,7 +82,7 @@ impl FileContents {
     pub(super) fn read(&self, range: Range<u64>) -> Result<Vec<u8>, UnreadableBlock> {
         assert!(range.end <= self.length, "{range:?} of {} bytes", self.length);
         let blocks = range.start / BLOCK as u64..range.end.div_ceil(BLOCK as u64);
-        if self.unreadable.range(blocks.clone()).next().is_some() {
+        if self.unreadable_blocks.range(blocks.clone()).next().is_some() {
             return Err(UnreadableBlock);
         }
         let mut bytes = Vec::with_capacity(usize_of(range.end - range.start));
@@ -110,10 +106,10 @@ impl FileContents {
 
     /// Reverts the unsynced sectors in `bytes`, a copy of the whole file, as a power loss might.
     pub(super) fn revert_unsynced(&self, bytes: &mut [u8]) {
-        for (&sector, before) in &self.unsynced {
-            let at = usize_of(sector) * SECTOR;
-            let before = before.as_ref().map_or(&[0; SECTOR], |before| &**before);
-            if let Some(place) = bytes.get_mut(at..at + SECTOR) {
+        for (&sector, before) in &self.unsynced_sectors {
+            let at = usize_of(sector) * SECTOR_BYTES;
+            let before = before.as_ref().map_or(&[0; SECTOR_BYTES], |before| &**before);
+            if let Some(place) = bytes.get_mut(at..at + SECTOR_BYTES) {
                 place.copy_from_slice(before);
             }
         }
@@ -136,10 +132,10 @@ impl FileContents {
             self.length = self.durable_length;
         }
         let odds = random.u32(0..=100);
-        for (sector, before) in std::mem::take(&mut self.unsynced) {
+        for (sector, before) in std::mem::take(&mut self.unsynced_sectors) {
             if random.u32(0..100) < odds {
-                let before = before.map_or([0; SECTOR], |before| *before);
-                self.write_in_sector(sector * SECTOR as u64, &before);
+                let before = before.map_or([0; SECTOR_BYTES], |before| *before);
+                self.write_in_sector(sector * SECTOR_BYTES as u64, &before);
                 lost += 1;
             }
         }
@@ -157,29 +153,28 @@ impl FileContents {
         self.block_mut(at / BLOCK as u64)[usize_of(at % BLOCK as u64)] ^= mask;
     }
 
-    /// From now on a block cannot be read, until it is written.
+    /// Makes a block unreadable until it is written again.
     pub(super) fn make_unreadable(&mut self, block: u64) {
-        self.unreadable.insert(block);
+        self.unreadable_blocks.insert(block);
     }
 
     fn truncate(&mut self, length: u64) {
         self.length = length;
         self.blocks.split_off(&length.div_ceil(BLOCK as u64));
-        self.unsynced.split_off(&length.div_ceil(SECTOR as u64));
+        self.unsynced_sectors.split_off(&length.div_ceil(SECTOR_BYTES as u64));
     }
 
     /// Returns a sector's current contents, or `None` if its block is all zeros.
-    fn sector(&self, number: u64) -> Option<&[u8; SECTOR]> {
-        let at = number * SECTOR as u64;
+    fn sector(&self, number: u64) -> Option<&[u8; SECTOR_BYTES]> {
+        let at = number * SECTOR_BYTES as u64;
         let block = self.blocks.get(&(at / BLOCK as u64))?;
-        let sectors = block.as_chunks::<SECTOR>().0;
-        sectors.get(usize_of(at % BLOCK as u64) / SECTOR)
+        let sectors = block.as_chunks::<SECTOR_BYTES>().0;
+        sectors.get(usize_of(at % BLOCK as u64) / SECTOR_BYTES)
     }
 
-    /// Puts bytes into one sector.
     fn write_in_sector(&mut self, at: u64, bytes: &[u8]) {
         let (block, from) = (at / BLOCK as u64, usize_of(at % BLOCK as u64));
-        self.unreadable.remove(&block);
+        self.unreadable_blocks.remove(&block);
         self.length = self.length.max(at + bytes.len() as u64);
         if !self.blocks.contains_key(&block) && bytes.iter().all(|&byte| byte == 0) {
             return;
@@ -212,15 +207,15 @@ fn usize_of(bytes: u64) -> usize {
 mod tests {
     use super::*;
 
-    const PATTERN: [u8; 3 * SECTOR] = [7; 3 * SECTOR];
+    const TEST_DATA: [u8; 3 * SECTOR_BYTES] = [7; 3 * SECTOR_BYTES];
 
     #[test]
     fn reads_return_written_data_and_zeros_elsewhere() {
         let mut file = FileContents::zeroes(4 * BLOCK as u64);
         let at = 2 * BLOCK as u64 - 100;
-        file.write(at, &PATTERN);
-        let read = file.read(at - 1..at + 1 + PATTERN.len() as u64).expect("readable");
-        assert_eq!(read, [&[0], &PATTERN[..], &[0]].concat());
+        file.write(at, &TEST_DATA);
+        let read = file.read(at - 1..at + 1 + TEST_DATA.len() as u64).expect("readable");
+        assert_eq!(read, [&[0], &TEST_DATA[..], &[0]].concat());
         assert_eq!(file.read_all().expect("readable").len(), 4 * BLOCK);
         assert_eq!(file.blocks.len(), 2, "only what was written takes room");
     }
@@ -234,7 +229,7 @@ mod tests {
             file.write_durably(512, &[2; 512]);
             file.write(1024, &[3; 512]);
             file.sync();
-            file.write(512, &PATTERN);
+            file.write(512, &TEST_DATA);
             lost += file.lose_power(&mut fastrand::Rng::with_seed(seed));
             let bytes = file.read_all().expect("readable");
             assert!(bytes[..512].iter().all(|&byte| byte == 1), "{seed}");

@@ -4,7 +4,7 @@ use sunstar_base::CoreId;
 use sunstar_reactor::LogWrite;
 use sunstar_wal::{BLOCK, SegmentId};
 
-use super::contents::SECTOR;
+use super::contents::SECTOR_BYTES;
 use super::volume::{FileId, FileName, Volume};
 use super::{Disk, Output};
 
@@ -34,14 +34,13 @@ pub struct FilePosition {
     /// The file's name.
     pub file: FileName,
     /// The byte offset in the file.
-    pub at: u64,
+    pub offset: u64,
 }
 
 /// The number of random positions tried for a misdirected write.
 const MISDIRECT_ATTEMPTS: u32 = 16;
 
-/// The odds that a position chosen for damage is in the superblock.
-const SUPERBLOCK_ONE_IN: u32 = 32;
+const SUPERBLOCK_DAMAGE_ONE_IN: u32 = 32;
 
 impl Disk {
     /// Queues a fault for the core's next log write that has none yet. Returns `false` instead if the core has not
@@ -57,12 +56,12 @@ impl Disk {
 
     /// Picks a random position that has been written, if there is one.
     pub fn random_position(&mut self) -> Option<FilePosition> {
-        if self.random.u32(0..SUPERBLOCK_ONE_IN) == 0 {
-            let at = self.random.u64(0..2) * BLOCK as u64 + self.random.u64(0..128);
+        if self.random.u32(0..SUPERBLOCK_DAMAGE_ONE_IN) == 0 {
+            let offset = self.random.u64(0..2) * BLOCK as u64 + self.random.u64(0..128);
             let file = FileName::Superblock;
-            return self.root.open(file).map(|_| FilePosition { core: None, file, at });
+            return self.root_dir.open(file).map(|_| FilePosition { core: None, file, offset });
         }
-        let cores = self.layouts.get(&self.layout)?;
+        let cores = self.dir_layouts.get(&self.current_layout)?;
         let which = self.random.usize(0..cores.len());
         let core = CoreId(u16::try_from(which).expect("cores are numbered by u16"));
         let volume = &cores[which].volume;
@@ -75,8 +74,8 @@ impl Disk {
         let (block, bytes) =
             contents.nth_written_block(self.random.usize(0..contents.blocks_written()))?;
         let within = random_offset(bytes, &mut self.random);
-        let at = (block * BLOCK as u64 + within as u64).min(contents.length() - 1);
-        Some(FilePosition { core: Some(core), file, at })
+        let offset = (block * BLOCK as u64 + within as u64).min(contents.length() - 1);
+        Some(FilePosition { core: Some(core), file, offset })
     }
 
     /// Flips a random bit at `place`, unless the damage would be undetectable. Returns whether it did.
@@ -88,10 +87,10 @@ impl Disk {
             return false;
         }
         let mask = 1 << self.random.u32(0..8);
-        let (volume, file) = self.locate(place);
-        volume.file_mut(file).flip_bits(place.at, mask);
+        let (volume, file) = self.locate_file(place);
+        volume.file_mut(file).flip_bits(place.offset, mask);
         if let (Some(core), FileName::Snapshot(..)) = (place.core, place.file) {
-            self.core_mut(core).corrupt_snapshots.push((file, place.at, mask));
+            self.core_mut(core).corrupt_snapshots.push((file, place.offset, mask));
         }
         true
     }
@@ -115,8 +114,8 @@ impl Disk {
     /// # Panics
     /// If the position does not exist.
     pub fn make_unreadable(&mut self, place: FilePosition) {
-        let (volume, file) = self.locate(place);
-        volume.file_mut(file).make_unreadable(place.at / BLOCK as u64);
+        let (volume, file) = self.locate_file(place);
+        volume.file_mut(file).make_unreadable(place.offset / BLOCK as u64);
     }
 
     /// Empties a core's directory. The superblock, and so the node's identity, stays.
@@ -163,7 +162,7 @@ impl Disk {
             // The log's tail cannot be located while earlier writes are missing.
             return None;
         }
-        let tail = self.core(core).tail();
+        let tail = self.core(core).log_tail();
         let open = self.core(core).segments.list();
         let length = write.bytes.len() as u64;
         let last = (self.segment_bytes - length) / BLOCK as u64;
@@ -179,10 +178,10 @@ impl Disk {
         })
     }
 
-    fn locate(&mut self, place: FilePosition) -> (&mut Volume, FileId) {
+    fn locate_file(&mut self, place: FilePosition) -> (&mut Volume, FileId) {
         let volume = match place.core {
             Some(core) => &mut self.core_mut(core).volume,
-            None => &mut self.root,
+            None => &mut self.root_dir,
         };
         let file = volume.open(place.file).expect("a file that is there");
         (volume, file)
@@ -197,5 +196,5 @@ fn random_offset(block: &[u8; BLOCK], random: &mut fastrand::Rng) -> usize {
     }
     let sectors = (0..BLOCK).map(|step| (first + step) % BLOCK);
     let mut filled = sectors.filter(|&at| block[at] != 0);
-    filled.next().unwrap_or(first % SECTOR)
+    filled.next().unwrap_or(first % SECTOR_BYTES)
 }

@@ -27,10 +27,10 @@ impl Disk {
     pub fn lose_tail(&mut self) -> bool {
         assert!(self.in_flight.is_empty(), "a process writes to it");
         let Ok(Some(superblock)) = self.superblock() else { return false };
-        let Some(cores) = self.layouts.get_mut(&superblock.generation) else { return false };
+        let Some(cores) = self.dir_layouts.get_mut(&superblock.generation) else { return false };
         let mut is_lost = false;
         for (core, files) in (0..superblock.cores).map(CoreId).zip(cores) {
-            let marked = read(&files.volume, superblock.log_config(core)).durable_batch();
+            let marked = read_end_mark(&files.volume, superblock.log_config(core)).durable_batch();
             is_lost |= zero_tail(&mut files.volume, marked, &mut self.random);
         }
         is_lost
@@ -41,10 +41,10 @@ impl CoreFiles {
     /// Opens the log's end marker file, or creates it durably.
     pub(super) fn open_end_mark(&mut self, config: LogConfig) {
         if self.volume.open(FileName::EndMark).is_none() {
-            self.volume.create(FileName::EndMark.entry(), FileContents::default());
+            self.volume.create(FileName::EndMark.final_entry(), FileContents::default());
             self.volume.sync();
         }
-        self.end_mark = Some(read(&self.volume, config));
+        self.end_mark = Some(read_end_mark(&self.volume, config));
     }
 
     /// Durably applies a write to the log's end marker.
@@ -55,8 +55,7 @@ impl CoreFiles {
     }
 }
 
-/// Reads the log's end marker from a core's directory.
-pub(super) fn read(volume: &Volume, config: LogConfig) -> EndMark {
+pub(super) fn read_end_mark(volume: &Volume, config: LogConfig) -> EndMark {
     let bytes = volume.open(FileName::EndMark).and_then(|file| volume.file(file).read_all().ok());
     EndMark::read(config, &bytes.unwrap_or_default())
 }

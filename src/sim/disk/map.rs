@@ -13,19 +13,17 @@ use super::{Disk, FileName, Operation, Output};
 /// The delay before a map write to a full disk is retried.
 const RETRY_DELAY: Micros = Micros::from_millis(300);
 
-/// The state of a disk's shard map writes.
 #[derive(Debug, Default)]
 pub(super) struct MapWriter {
-    /// Whether a write is in flight.
-    busy: bool,
+    is_writing: bool,
     /// The newest map that is waiting to be written.
-    pending: Option<MapWrite>,
+    pending_write: Option<MapWrite>,
 }
 
 impl Disk {
     /// Queues a write that replaces the stored shard map. `MapWritten` follows, unless a newer map supersedes it first.
     pub fn write_map(&mut self, now: Time, write: MapWrite) {
-        self.map_writer.pending = Some(write);
+        self.map_writer.pending_write = Some(write);
         self.start_map_write(now);
     }
 
@@ -39,32 +37,32 @@ impl Disk {
     }
 
     /// Completes a map write durably, or schedules a retry if the disk is full.
-    pub(super) fn map_written(&mut self, now: Time, write: MapWrite) -> Option<Output> {
-        if self.full {
-            let write = self.map_writer.pending.take().unwrap_or(write);
+    pub(super) fn complete_map_write(&mut self, now: Time, write: MapWrite) -> Option<Output> {
+        if self.is_full {
+            let write = self.map_writer.pending_write.take().unwrap_or(write);
             self.schedule(now + RETRY_DELAY, CoreId(0), Operation::WriteMap(write));
             return None;
         }
         self.write_root_file(FileName::Map, &write.bytes);
         self.sync_root();
-        self.map_writer.busy = false;
+        self.map_writer.is_writing = false;
         self.start_map_write(now);
         Some(Output::MapWritten(write.epoch))
     }
 
     /// Simulates a crash during a map write. The file may or may not have been renamed, and the rename is not durable.
     pub(super) fn interrupt_map_write(&mut self, write: &MapWrite) {
-        if !self.full && self.random.bool() {
+        if !self.is_full && self.random.bool() {
             self.write_root_file(FileName::Map, &write.bytes);
         }
     }
 
     fn start_map_write(&mut self, now: Time) {
-        if self.map_writer.busy {
+        if self.map_writer.is_writing {
             return;
         }
-        let Some(write) = self.map_writer.pending.take() else { return };
-        self.map_writer.busy = true;
+        let Some(write) = self.map_writer.pending_write.take() else { return };
+        self.map_writer.is_writing = true;
         // The write takes two flushes: one for the file and one for the directory.
         let took = [(); 2].map(|()| self.speed.flush_time(&mut self.random));
         self.schedule(now + took[0] + took[1], CoreId(0), Operation::WriteMap(write));
@@ -82,7 +80,7 @@ mod tests {
     use super::super::{DiskSpeed, Settings};
     use super::*;
 
-    fn map(epoch: u64) -> ShardMap {
+    fn map_with_epoch(epoch: u64) -> ShardMap {
         let info = NodeInfo {
             id: NodeId(1),
             client_address: "n1:7000".to_owned(),
@@ -93,20 +91,27 @@ mod tests {
         map
     }
 
-    fn write(epoch: u64) -> MapWrite {
-        MapWrite { epoch, bytes: encode_map(&map(epoch)) }
+    fn map_write(epoch: u64) -> MapWrite {
+        MapWrite { epoch, bytes: encode_map(&map_with_epoch(epoch)) }
     }
 
-    fn start(disk: &mut Disk) -> u64 {
-        let (cluster, node, map) = (ClusterId(7), NodeId(1), &map(1));
+    fn start_disk(disk: &mut Disk) -> u64 {
+        let (cluster, node, map) = (ClusterId(7), NodeId(1), &map_with_epoch(1));
         let (cores, segment_bytes, crashes_in_reshard) = (1, 64 << 10, false);
-        let settings =
-            Settings { cluster, node, map, joins: false, cores, segment_bytes, crashes_in_reshard };
+        let settings = Settings {
+            cluster,
+            node,
+            map,
+            joining: false,
+            cores,
+            segment_bytes,
+            crashes_in_reshard,
+        };
         disk.start(&settings).expect("undamaged").map.epoch
     }
 
     /// Completes the disk operations that are due by `until`.
-    fn poll(disk: &mut Disk, until: Time) -> Vec<Output> {
+    fn poll_until(disk: &mut Disk, until: Time) -> Vec<Output> {
         let mut done = Vec::new();
         while let Some(due) = disk.deadline().filter(|&due| due <= until) {
             done.extend(disk.poll(due).map(|(_, done)| done));
@@ -119,19 +124,19 @@ mod tests {
         let mut kept: BTreeMap<(bool, u64), u32> = BTreeMap::new();
         for seed in 0..100 {
             let mut disk = Disk::new(DiskSpeed::default(), fastrand::Rng::with_seed(seed));
-            assert_eq!(start(&mut disk), 1, "a blank disk keeps none");
-            disk.write_map(Time(0), write(2));
-            assert_eq!(poll(&mut disk, Time(1_000_000)), [Output::MapWritten(2)]);
+            assert_eq!(start_disk(&mut disk), 1, "a blank disk keeps none");
+            disk.write_map(Time(0), map_write(2));
+            assert_eq!(poll_until(&mut disk, Time(1_000_000)), [Output::MapWritten(2)]);
             for epoch in 3..6 {
-                disk.write_map(Time(1_000_000), write(epoch));
+                disk.write_map(Time(1_000_000), map_write(epoch));
             }
             let powerless = seed % 2 == 0;
             if powerless {
-                disk.power_loss();
+                disk.lose_power();
             } else {
                 disk.crash_process();
             }
-            *kept.entry((powerless, start(&mut disk))).or_default() += 1;
+            *kept.entry((powerless, start_disk(&mut disk))).or_default() += 1;
         }
         let outcomes: Vec<(bool, u64)> = kept.keys().copied().collect();
         assert_eq!(outcomes, [(false, 2), (false, 3), (true, 2), (true, 3)], "{kept:?}");
@@ -140,25 +145,25 @@ mod tests {
     #[test]
     fn only_the_newest_pending_map_is_written_once_space_is_free() {
         let mut disk = Disk::new(DiskSpeed::default(), fastrand::Rng::with_seed(1));
-        start(&mut disk);
+        start_disk(&mut disk);
         for epoch in 2..6 {
-            disk.write_map(Time(0), write(epoch));
+            disk.write_map(Time(0), map_write(epoch));
         }
         assert_eq!(
-            poll(&mut disk, Time(1_000_000)),
+            poll_until(&mut disk, Time(1_000_000)),
             [Output::MapWritten(2), Output::MapWritten(5)]
         );
         disk.set_full(true);
         for epoch in 6..9 {
-            disk.write_map(Time(1_000_000), write(epoch));
+            disk.write_map(Time(1_000_000), map_write(epoch));
         }
-        assert_eq!(poll(&mut disk, Time(3_000_000)), []);
+        assert_eq!(poll_until(&mut disk, Time(3_000_000)), []);
         disk.set_full(false);
-        assert_eq!(poll(&mut disk, Time(5_000_000)), [Output::MapWritten(8)]);
-        disk.power_loss();
-        assert_eq!(start(&mut disk), 8);
+        assert_eq!(poll_until(&mut disk, Time(5_000_000)), [Output::MapWritten(8)]);
+        disk.lose_power();
+        assert_eq!(start_disk(&mut disk), 8);
         disk.crash_process();
         disk.wipe();
-        assert_eq!(start(&mut disk), 1);
+        assert_eq!(start_disk(&mut disk), 1);
     }
 }

@@ -35,7 +35,7 @@ impl Disk {
         if (superblock.cores, superblock.segment_bytes) == (smp, segment_bytes) {
             return Ok(superblock);
         }
-        if self.full {
+        if self.is_full {
             return Err(OpenError::NoSpace);
         }
         let homes = self.plan_reshard(settings, &superblock)?;
@@ -52,7 +52,7 @@ impl Disk {
             cores.push(CoreFiles { volume, ..CoreFiles::default() });
         }
         let written = cores.len();
-        self.layouts.insert(generation, cores);
+        self.dir_layouts.insert(generation, cores);
         if dies_at.is_some_and(|at| at <= written) {
             return Err(OpenError::Crashed);
         }
@@ -60,7 +60,7 @@ impl Disk {
         if dies_at.is_some() {
             return Err(OpenError::Crashed);
         }
-        self.root.sync();
+        self.root_dir.sync();
         Ok(next)
     }
 
@@ -111,7 +111,7 @@ impl CoreData {
         for step in LogBuilder::new(config, self.groups) {
             match step {
                 BuildStep::Create(segment) => {
-                    let name = FileName::Segment(segment).entry();
+                    let name = FileName::Segment(segment).final_entry();
                     volume.create(name, FileContents::zeroes(config.segment_bytes));
                 }
                 BuildStep::Write(write) => {
@@ -121,7 +121,7 @@ impl CoreData {
             }
         }
         for (name, contents) in self.snapshots {
-            volume.create(name.entry(), contents);
+            volume.create(name.final_entry(), contents);
         }
         volume.sync();
         volume

@@ -10,11 +10,11 @@ use super::volume::{FileId, FileName, Volume};
 #[derive(Debug, Default)]
 pub(super) struct Segments {
     /// Segments ready to be written.
-    open: VecMap<SegmentId, FileId>,
+    open_files: VecMap<SegmentId, FileId>,
     /// The segments that became ready without being zeroed. The first write to each of their blocks is slower.
-    unzeroed: VecSet<SegmentId>,
+    unzeroed_ids: VecSet<SegmentId>,
     /// The segment being created that the log waits for.
-    expedited: Option<SegmentId>,
+    awaited_segment: Option<SegmentId>,
 }
 
 impl Segments {
@@ -23,41 +23,40 @@ impl Segments {
     /// # Panics
     /// If it was never ready.
     pub(super) fn file(&self, segment: SegmentId) -> FileId {
-        *self.open.get(&segment).expect("only segments that are ready are written and read")
+        *self.open_files.get(&segment).expect("only segments that are ready are written and read")
     }
 
     /// Returns the ready segments, ascending.
     pub(super) fn list(&self) -> Vec<SegmentId> {
-        self.open.keys().copied().collect()
+        self.open_files.keys().copied().collect()
     }
 
     /// Records that the log is waiting for `segment`.
     pub(super) fn expedite(&mut self, segment: SegmentId) {
-        self.expedited = Some(segment);
+        self.awaited_segment = Some(segment);
     }
 
     /// Whether the log is waiting for `segment`.
     pub(super) fn is_expedited(&self, segment: SegmentId) -> bool {
-        self.expedited == Some(segment)
+        self.awaited_segment == Some(segment)
     }
 
-    /// Whether `segment` became ready without being zeroed.
     pub(super) fn is_unzeroed(&self, segment: SegmentId) -> bool {
-        self.unzeroed.contains(&segment)
+        self.unzeroed_ids.contains(&segment)
     }
 
     /// Creates a segment under its temporary name.
     pub(super) fn create(&self, volume: &mut Volume, segment: SegmentId, bytes: u64) {
-        assert!(!self.open.contains_key(&segment), "{segment} is there");
-        volume.create(FileName::Segment(segment).temporary(), FileContents::zeroes(bytes));
+        assert!(!self.open_files.contains_key(&segment), "{segment} is there");
+        volume.create(FileName::Segment(segment).temporary_entry(), FileContents::zeroes(bytes));
     }
 
     /// Gives a segment its final name, once its contents are durable.
     pub(super) fn rename_to_final(&mut self, volume: &mut Volume, segment: SegmentId) {
         let name = FileName::Segment(segment);
-        volume.rename(name.temporary(), name.entry());
+        volume.rename(name.temporary_entry(), name.final_entry());
         if self.is_expedited(segment) {
-            self.unzeroed.insert(segment);
+            self.unzeroed_ids.insert(segment);
         }
     }
 
@@ -66,10 +65,10 @@ impl Segments {
     /// # Panics
     /// If the segment is not ready.
     pub(super) fn remove(&mut self, volume: &mut Volume, segment: SegmentId) {
-        let file = self.open.remove(&segment);
+        let file = self.open_files.remove(&segment);
         assert!(file.is_some(), "only segments that are ready are removed");
-        self.unzeroed.remove(&segment);
-        volume.remove(FileName::Segment(segment).entry());
+        self.unzeroed_ids.remove(&segment);
+        volume.remove(FileName::Segment(segment).final_entry());
     }
 
     /// Opens an existing segment.
@@ -78,6 +77,6 @@ impl Segments {
     /// If the segment does not exist.
     pub(super) fn open(&mut self, volume: &Volume, segment: SegmentId) {
         let file = volume.open(FileName::Segment(segment)).expect("it has its name");
-        self.open.insert(segment, file);
+        self.open_files.insert(segment, file);
     }
 }

@@ -13,7 +13,6 @@ use super::{CoreFiles, Disk, Operation, Output};
 /// The longest pause after a snapshot chunk, which leaves the disk to other writers.
 const CHUNK_PAUSE_MAX: Micros = Micros::from_millis(50);
 
-/// A queued job of the snapshot writer.
 #[derive(Debug)]
 pub(super) enum SnapshotTask {
     Write(SnapshotWrite),
@@ -47,10 +46,9 @@ pub(super) struct CompleteSnapshot {
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     tasks: VecDeque<SnapshotTask>,
-    /// Whether a step is in flight.
-    busy: bool,
+    has_step_in_flight: bool,
     /// Files being written.
-    unfinished: VecMap<u64, FileId>,
+    unfinished_files: VecMap<u64, FileId>,
 }
 
 impl Snapshots {
@@ -63,11 +61,11 @@ impl Disk {
     /// Starts the snapshot writer's next job, if it is idle.
     pub(super) fn start_snapshot_task(&mut self, now: Time, core: CoreId) {
         let snapshots = &mut self.core_mut(core).snapshots;
-        if snapshots.busy {
+        if snapshots.has_step_in_flight {
             return;
         }
         let Some(task) = snapshots.tasks.pop_front() else { return };
-        snapshots.busy = true;
+        snapshots.has_step_in_flight = true;
         let (took, step) = match task {
             SnapshotTask::Write(write) => {
                 let took = self.speed.write(write.bytes.len(), true, &mut self.random);
@@ -89,7 +87,7 @@ impl Disk {
         core: CoreId,
         step: SnapshotStep,
     ) -> Option<Output> {
-        let no_room = self.full;
+        let no_room = self.is_full;
         let files = self.core_mut(core);
         let done = match step {
             SnapshotStep::WriteChunk(write, _) if no_room => {
@@ -125,7 +123,7 @@ impl Disk {
                 Output::SnapshotsRemoved(group)
             }
         };
-        files.snapshots.busy = false;
+        files.snapshots.has_step_in_flight = false;
         self.start_snapshot_task(now, core);
         Some(done)
     }
@@ -135,11 +133,11 @@ impl CoreFiles {
     fn append_snapshot_chunk(&mut self, write: &SnapshotWrite) {
         let SnapshotWrite { snapshot, group, index, offset, bytes, .. } = write;
         if *offset == 0 {
-            let name = FileName::Snapshot(*group, *index).temporary();
+            let name = FileName::Snapshot(*group, *index).temporary_entry();
             let file = self.volume.create(name, FileContents::default());
-            self.snapshots.unfinished.insert(*snapshot, file);
+            self.snapshots.unfinished_files.insert(*snapshot, file);
         }
-        let file = self.snapshots.unfinished.get(snapshot);
+        let file = self.snapshots.unfinished_files.get(snapshot);
         let file = self.volume.file_mut(*file.expect("a snapshot's first piece is at offset 0"));
         assert!(*offset == file.length(), "a piece for {offset} of {} bytes", file.length());
         file.write(*offset, bytes);
@@ -147,28 +145,27 @@ impl CoreFiles {
 
     /// Deletes a partial snapshot after the disk ran out of space.
     fn abort_snapshot(&mut self, write: &SnapshotWrite) {
-        self.snapshots.unfinished.remove(&write.snapshot);
-        self.volume.remove(FileName::Snapshot(write.group, write.index).temporary());
+        self.snapshots.unfinished_files.remove(&write.snapshot);
+        self.volume.remove(FileName::Snapshot(write.group, write.index).temporary_entry());
     }
 
     /// Syncs a complete snapshot, and gives it its final name.
     fn finish_snapshot(&mut self, whole: CompleteSnapshot) {
-        let file = self.snapshots.unfinished.remove(&whole.snapshot);
+        let file = self.snapshots.unfinished_files.remove(&whole.snapshot);
         self.volume.file_mut(file.expect("it was written")).sync();
         let name = FileName::Snapshot(whole.group, whole.index);
-        self.volume.rename(name.temporary(), name.entry());
+        self.volume.rename(name.temporary_entry(), name.final_entry());
     }
 
     fn remove_snapshots(&mut self, wanted: impl Fn(GroupId, Index) -> bool) {
         for (group, index) in snapshots_in(&self.volume) {
             if wanted(group, index) {
-                self.volume.remove(FileName::Snapshot(group, index).entry());
+                self.volume.remove(FileName::Snapshot(group, index).final_entry());
             }
         }
     }
 }
 
-/// The snapshots that a directory holds, by group and index.
 pub(super) fn snapshots_in(volume: &Volume) -> Vec<(GroupId, Index)> {
     let snapshot = |(name, _)| match name {
         FileName::Snapshot(group, index) => Some((group, index)),

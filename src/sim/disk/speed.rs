@@ -17,8 +17,7 @@ pub struct DiskSpeed {
     pub slowdown: u32,
 }
 
-/// The factor by which a latency spike slows an operation.
-const SPIKE_FACTOR: u64 = 20;
+const LATENCY_SPIKE_FACTOR: u64 = 20;
 
 impl Default for DiskSpeed {
     /// Returns the speed of a typical laptop or cloud disk.
@@ -40,7 +39,6 @@ impl DiskSpeed {
         Micros(self.sample_latency(operation, random).0 + self.transfer_time(bytes).0)
     }
 
-    /// Samples the duration of reading `bytes`.
     pub(super) fn read_time(self, bytes: usize, random: &mut fastrand::Rng) -> Micros {
         Micros(self.sample_latency(self.io_latency, random).0 + self.transfer_time(bytes).0)
     }
@@ -50,7 +48,6 @@ impl DiskSpeed {
         Micros(self.flush_time(random).0 + self.transfer_time(bytes).0)
     }
 
-    /// Samples the duration of syncing a file or directory.
     pub(super) fn flush_time(self, random: &mut fastrand::Rng) -> Micros {
         self.sample_latency(self.flush_latency, random)
     }
@@ -61,7 +58,7 @@ impl DiskSpeed {
 
     fn sample_latency(self, typical: Micros, random: &mut fastrand::Rng) -> Micros {
         let took = typical.0 / 2 + random.u64(0..=typical.0);
-        let spike = if random.u32(0..self.spike_one_in) == 0 { SPIKE_FACTOR } else { 1 };
+        let spike = if random.u32(0..self.spike_one_in) == 0 { LATENCY_SPIKE_FACTOR } else { 1 };
         Micros((took * spike * u64::from(self.slowdown)).max(1))
     }
 }

@@ -24,7 +24,7 @@ pub struct Settings<'a> {
     /// The shard map to use if the disk has none.
     pub map: &'a ShardMap,
     /// Whether a blank disk is formatted to join or rejoin a running cluster, rather than to create one.
-    pub joins: bool,
+    pub joining: bool,
     /// The number of cores.
     pub cores: u16,
     /// Bytes of each log segment.
@@ -64,7 +64,7 @@ pub enum OpenError {
     /// The shard map cannot be read.
     #[error("the shard map cannot be read: {0}")]
     Map(#[from] MapBytesError),
-    /// The directory of a core is not there.
+    /// A core's directory is missing.
     #[error("the directory of {0} is missing")]
     CoreMissing(CoreId),
     /// The medium cannot read a file.
@@ -106,7 +106,7 @@ impl Disk {
         let found = self.superblock()?;
         let formatted = found.is_none();
         let superblock = found.unwrap_or_else(|| self.format(settings));
-        self.root.sync();
+        self.root_dir.sync();
         self.select_layout(&superblock)?;
         let map = self.stored_map()?.unwrap_or_else(|| settings.map.clone());
         let superblock = self.reshard_cores(&Settings { map: &map, ..*settings }, superblock)?;
@@ -130,10 +130,10 @@ impl Disk {
     pub fn inspect(&self) -> Result<(Superblock, Vec<Recovered>), OpenError> {
         let superblock = self.superblock()?.ok_or(SuperblockError::Blank)?;
         let layout =
-            self.layouts.get(&superblock.generation).map(Vec::as_slice).unwrap_or_default();
+            self.dir_layouts.get(&superblock.generation).map(Vec::as_slice).unwrap_or_default();
         let cores = (0..superblock.cores).map(CoreId).map(|core| {
             let files = layout.get(usize::from(core.0)).ok_or(OpenError::CoreMissing(core))?;
-            let recovered = recover(core, &files.volume, superblock.log_config(core));
+            let recovered = recover_core(core, &files.volume, superblock.log_config(core));
             recovered.map(|found| Recovered { has_joined: superblock.initial_groups == 0, ..found })
         });
         Ok((superblock, cores.collect::<Result<_, _>>()?))
@@ -141,21 +141,21 @@ impl Disk {
 
     /// Reads the superblock. Returns `None` if the disk is blank.
     pub(super) fn superblock(&self) -> Result<Option<Superblock>, OpenError> {
-        let Some(file) = self.root.open(FileName::Superblock) else {
-            let mut cores = self.layouts.values().flatten();
+        let Some(file) = self.root_dir.open(FileName::Superblock) else {
+            let mut cores = self.dir_layouts.values().flatten();
             let holds_log = cores.any(|core| !core.volume.is_empty());
             return if holds_log { Err(OpenError::SuperblockMissing) } else { Ok(None) };
         };
         let unread = |UnreadableBlock| OpenError::Superblock(SuperblockError::Corrupt);
-        let bytes = self.root.file(file).read_all().map_err(unread)?;
+        let bytes = self.root_dir.file(file).read_all().map_err(unread)?;
         let slots = bytes.split_at(bytes.len().min(BLOCK));
         Ok(Some(Superblock::decode([slots.0, slots.1])?.0))
     }
 
     pub(super) fn format(&mut self, settings: &Settings<'_>) -> Superblock {
         let cores = (0..settings.cores).map(|_| CoreFiles::default()).collect();
-        self.layouts = VecMap::from_iter([(0, cores)]);
-        let groups = if settings.joins { 0 } else { settings.map.groups.len() };
+        self.dir_layouts = VecMap::from_iter([(0, cores)]);
+        let groups = if settings.joining { 0 } else { settings.map.groups.len() };
         let incarnation = Incarnation(self.random.u64(1..));
         let log_seed = self.random.u64(1..);
         self.put_superblock(Superblock {
@@ -183,13 +183,13 @@ impl Disk {
 
     /// Switches to the directory layout that the superblock names, and removes the others.
     fn select_layout(&mut self, superblock: &Superblock) -> Result<(), OpenError> {
-        let found = self.layouts.get(&superblock.generation).map_or(0, Vec::len);
+        let found = self.dir_layouts.get(&superblock.generation).map_or(0, Vec::len);
         let missing = (0..superblock.cores).map(CoreId).nth(found);
         if let Some(core) = missing {
             return Err(OpenError::CoreMissing(core));
         }
-        self.layout = superblock.generation;
-        self.layouts.retain(|&layout, _| layout == superblock.generation);
+        self.current_layout = superblock.generation;
+        self.dir_layouts.retain(|&layout, _| layout == superblock.generation);
         Ok(())
     }
 
@@ -199,18 +199,18 @@ impl Disk {
         let mut contents = FileContents::default();
         contents.write_durably(0, bytes);
         contents.sync();
-        self.root.create(name.temporary(), contents);
-        self.root.rename(name.temporary(), name.entry());
+        self.root_dir.create(name.temporary_entry(), contents);
+        self.root_dir.rename(name.temporary_entry(), name.final_entry());
     }
 
     /// Makes the names in the root of the data directory durable.
     pub fn sync_root(&mut self) {
-        self.root.sync();
+        self.root_dir.sync();
     }
 
-    /// A file in the root of the data directory, if it is there and can be read.
+    /// Reads a file in the root of the data directory. Returns `None` if it is missing or unreadable.
     pub fn read_root_file(&self, name: FileName) -> Option<Vec<u8>> {
-        self.root.file(self.root.open(name)?).read_all().ok()
+        self.root_dir.file(self.root_dir.open(name)?).read_all().ok()
     }
 }
 
@@ -232,7 +232,7 @@ impl CoreFiles {
 }
 
 /// Recovers the log and snapshots in a core's directory.
-fn recover(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered, OpenError> {
+fn recover_core(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered, OpenError> {
     // Use a memory budget so small that most starts leave entry payloads on disk.
     let outlines = payload_budget(config.seed % (8 << 10));
     let mut recovered =
@@ -241,7 +241,7 @@ fn recover(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered
     for (group, index) in newest {
         let name = FileName::Snapshot(group, index);
         let file = volume.file(volume.open(name).expect("just listed"));
-        let bytes = file.read_all().map_err(unreadable(core, name))?;
+        let bytes = file.read_all().map_err(unreadable_error(core, name))?;
         match LoadedSnapshot::load(&bytes) {
             Ok(snapshot) => recovered.snapshots.push(snapshot),
             Err(RecoverError::DamagedSnapshot(_)) => recovered.mark_snapshot_lost(group, index),
@@ -259,7 +259,7 @@ pub(super) fn read_log(
 ) -> Result<wal::Recovered, OpenError> {
     let segments = segments_in(volume);
     let log = |source| OpenError::Log { core, source };
-    let mut recovery = Recovery::with_end_mark(config, &end_mark::read(volume, config))
+    let mut recovery = Recovery::with_end_mark(config, &end_mark::read_end_mark(volume, config))
         .with_payload_budget(abridgement);
     feed_segments(core, volume, &segments, &mut recovery)?;
     if let Some(mut second) = recovery.salvage_pass() {
@@ -269,7 +269,6 @@ pub(super) fn read_log(
     recovery.finish().map_err(log)
 }
 
-/// Feeds all segments to `recovery`, in log order.
 fn feed_segments(
     core: CoreId,
     volume: &Volume,
@@ -280,23 +279,22 @@ fn feed_segments(
     let mut ordered = VecSet::new();
     for (&segment, &file) in segments {
         let name = FileName::Segment(segment);
-        let head = volume.file(file).read(0..BLOCK as u64).map_err(unreadable(core, name))?;
+        let head = volume.file(file).read(0..BLOCK as u64).map_err(unreadable_error(core, name))?;
         let order = recovery.inspect_header(segment, &head).map_err(log)?;
         ordered.insert((order.unwrap_or(u64::MAX), segment, file));
     }
     for (_, segment, file) in ordered {
         let name = FileName::Segment(segment);
-        let bytes = volume.file(file).read_all().map_err(unreadable(core, name))?;
+        let bytes = volume.file(file).read_all().map_err(unreadable_error(core, name))?;
         recovery.feed_segment(segment, &bytes).map_err(log)?;
     }
     Ok(())
 }
 
-fn unreadable(core: CoreId, file: FileName) -> impl Fn(UnreadableBlock) -> OpenError {
+fn unreadable_error(core: CoreId, file: FileName) -> impl Fn(UnreadableBlock) -> OpenError {
     move |UnreadableBlock| OpenError::Unreadable { core, file }
 }
 
-/// The segments that a directory holds.
 fn segments_in(volume: &Volume) -> VecMap<SegmentId, FileId> {
     let segment = |(name, file)| match name {
         FileName::Segment(segment) => Some((segment, file)),

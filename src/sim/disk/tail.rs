@@ -30,7 +30,7 @@ impl LogTail {
 
 impl CoreFiles {
     /// Locates the tail of this core's log. Only synced data proves a batch durable, since a power loss drops the cache.
-    pub(super) fn tail(&self) -> LogTail {
+    pub(super) fn log_tail(&self) -> LogTail {
         let (mut view, mut medium) = (LogView::default(), LogView::default());
         for (name, file) in self.volume.list() {
             if let FileName::Segment(segment) = name {
@@ -55,7 +55,7 @@ impl CoreFiles {
         if self.missing_writes.is_empty() && self.corrupt_tail.is_none() {
             return;
         }
-        let tail = self.tail();
+        let tail = self.log_tail();
         self.missing_writes.retain(|write| BatchNumber(write.write_id.0) > tail.durable_upto);
         self.corrupt_tail =
             self.corrupt_tail.filter(|&(segment, at)| tail.overlaps(segment, at, at + 1));
@@ -95,12 +95,12 @@ impl Disk {
         if !files.missing_writes.is_empty() {
             return false;
         }
-        if !files.tail().overlaps(segment, place.at, place.at + 1) {
+        if !files.log_tail().overlaps(segment, place.offset, place.offset + 1) {
             return true;
         }
         files.prune_detectable_faults();
         let first = files.corrupt_tail.is_none();
-        files.corrupt_tail.get_or_insert((segment, place.at));
+        files.corrupt_tail.get_or_insert((segment, place.offset));
         first
     }
 

@@ -15,7 +15,7 @@ const CORE: CoreId = CoreId(0);
 const GROUP: GroupId = GroupId(1);
 const SEGMENT_BYTES: u64 = 64 << 10;
 
-fn map() -> ShardMap {
+fn single_node_map() -> ShardMap {
     let info = |id| NodeInfo {
         id: NodeId(id),
         client_address: format!("n{id}:7000"),
@@ -29,21 +29,19 @@ struct Writer {
     disk: Disk,
     log: Log,
     now: Time,
-    /// The last entry appended.
     last: Index,
-    /// The last entry index of each write that contained everything staged so far.
-    written: BTreeMap<WriteId, Index>,
-    /// The index up to which all entries are durable.
+    /// The last entry index of each log write that left no entries buffered.
+    flushed: BTreeMap<WriteId, Index>,
     durable: Index,
 }
 
-fn settings(map: &ShardMap) -> Settings<'_> {
+fn open_settings(map: &ShardMap) -> Settings<'_> {
     let (cluster, node) = (ClusterId(7), NodeId(1));
     Settings {
         cluster,
         node,
         map,
-        joins: false,
+        joining: false,
         cores: 1,
         segment_bytes: SEGMENT_BYTES,
         crashes_in_reshard: false,
@@ -55,27 +53,27 @@ fn blank(seed: u64) -> Disk {
 }
 
 /// Returns the recovered state of the only core.
-fn only_core(start: RecoveredDisk) -> Recovered {
+fn single_core_state(start: RecoveredDisk) -> Recovered {
     start.cores.into_iter().next().expect("one core")
 }
 
-fn entries(recovered: &Recovered) -> Vec<Index> {
+fn entry_indexes(recovered: &Recovered) -> Vec<Index> {
     let group = recovered.log.groups.get(&GROUP);
     group.into_iter().flat_map(|group| &group.entries).map(|entry| entry.index).collect()
 }
 
 impl Writer {
     fn start(mut disk: Disk, now: Time) -> Self {
-        let map = map();
-        let start = disk.start(&settings(&map)).expect("nothing is damaged");
+        let map = single_node_map();
+        let start = disk.start(&open_settings(&map)).expect("nothing is damaged");
         let config = start.superblock.log_config(CORE);
-        let recovered = only_core(start);
-        let last = entries(&recovered).last().copied().unwrap_or_default();
+        let recovered = single_core_state(start);
+        let last = entry_indexes(&recovered).last().copied().unwrap_or_default();
         let log = Log::resume(config, recovered.log.state);
-        Self { disk, log, now, last, written: BTreeMap::new(), durable: last }
+        Self { disk, log, now, last, flushed: BTreeMap::new(), durable: last }
     }
 
-    /// Appends an entry of `bytes` bytes, and has it written.
+    /// Appends an entry of `bytes` bytes, and submits the log write.
     fn append(&mut self, bytes: usize) {
         self.last = self.last.next();
         let entry = EntryRecord {
@@ -92,16 +90,16 @@ impl Writer {
     fn flush(&mut self) {
         let (mut writes, mut wanted) = (Vec::new(), Vec::new());
         while self.log.has_staged() && self.log.seal_batch(&mut writes).is_some() {}
-        self.log.segments_wanted(&mut wanted);
+        self.log.segments_to_create(&mut wanted);
         for segment in wanted {
             self.disk.create_segment(self.now, CORE, segment);
         }
         if let Some(segment) = self.log.awaited_segment() {
             self.disk.expedite_segment(self.now, CORE, segment);
         }
-        // The newest entry is in the last write, unless something is still staged.
+        // The last write contains the newest entry, unless the log still has buffered data.
         if let Some(last) = writes.last().filter(|_| !self.log.has_staged()) {
-            self.written.insert(last.id, self.last);
+            self.flushed.insert(last.id, self.last);
         }
         for wal in writes {
             let write = LogWrite {
@@ -131,7 +129,7 @@ impl Writer {
         match done {
             Output::LogWritten(write) => {
                 let durable = self.log.write_completed(write).0;
-                let upto = self.written.iter().filter(|(write, _)| write.0 <= durable);
+                let upto = self.flushed.iter().filter(|(write, _)| write.0 <= durable);
                 self.durable = upto.map(|(_, &index)| index).max().unwrap_or(self.durable);
             }
             Output::SegmentReady(segment) => {
@@ -146,7 +144,7 @@ impl Writer {
 
 const LONG_WAIT: Micros = Micros::from_secs(10);
 
-fn writer(seed: u64) -> Writer {
+fn writer_with_entry(seed: u64) -> Writer {
     let mut writer = Writer::start(blank(seed), Time(1_000_000));
     writer.append(100);
     writer.wait(LONG_WAIT);
@@ -155,7 +153,7 @@ fn writer(seed: u64) -> Writer {
 
 #[test]
 fn a_log_is_recovered_after_a_restart() {
-    let mut writer = writer(1);
+    let mut writer = writer_with_entry(1);
     for _ in 0..200 {
         writer.append(1_000);
         writer.wait(Micros::from_millis(1));
@@ -163,19 +161,19 @@ fn a_log_is_recovered_after_a_restart() {
     writer.wait(LONG_WAIT);
     assert_eq!(writer.durable, writer.last);
     writer.disk.crash_process();
-    let map = map();
+    let map = single_node_map();
     let superblock = writer.disk.inspect().expect("undamaged").0;
-    let start = writer.disk.start(&settings(&map)).expect("undamaged");
+    let start = writer.disk.start(&open_settings(&map)).expect("undamaged");
     assert_eq!((start.superblock, start.formatted), (superblock, false));
     let indices: Vec<Index> = (1..=201).map(Index).collect();
-    assert_eq!(entries(&only_core(start)), indices);
+    assert_eq!(entry_indexes(&single_core_state(start)), indices);
 }
 
 #[test]
 fn crashes_and_power_losses_keep_acknowledged_writes() {
     let (mut torn, mut beyond) = (0, 0);
     for seed in 0..300 {
-        let mut writer = writer(seed);
+        let mut writer = writer_with_entry(seed);
         let mut random = fastrand::Rng::with_seed(seed);
         for _ in 0..random.u32(1..60) {
             writer.append(random.usize(0..5_000));
@@ -185,36 +183,39 @@ fn crashes_and_power_losses_keep_acknowledged_writes() {
         if random.bool() {
             writer.disk.crash_process();
         } else {
-            writer.disk.power_loss();
+            writer.disk.lose_power();
         }
-        let found = only_core(writer.disk.start(&settings(&map())).expect("nothing is damaged"));
-        let entries = entries(&found);
+        let found = single_core_state(
+            writer.disk.start(&open_settings(&single_node_map())).expect("nothing is damaged"),
+        );
+        let entries = entry_indexes(&found);
         let last = entries.last().copied().unwrap_or_default();
         assert!(last >= durable && found.log.damage.is_empty(), "{seed}: {last} < {durable}");
         beyond += u32::from(last > durable);
         torn += u32::from(found.log.torn_bytes > 0);
         // Recovered entries must already be durable, because the power may fail right after the start.
-        writer.disk.power_loss();
-        let again = writer.disk.start(&settings(&map())).expect("nothing is damaged");
-        assert_eq!(self::entries(&only_core(again)), entries, "{seed}");
+        writer.disk.lose_power();
+        let again =
+            writer.disk.start(&open_settings(&single_node_map())).expect("nothing is damaged");
+        assert_eq!(entry_indexes(&single_core_state(again)), entries, "{seed}");
     }
     assert!(torn > 30 && beyond > 30, "{torn} torn, {beyond} with more than was acknowledged");
 }
 
 /// Returns a writer that has completed `appends` appends, and whose log records all of them as durable.
 fn sealed_writer(seed: u64, appends: u32) -> Writer {
-    let mut writer = writer(seed);
+    let mut writer = writer_with_entry(seed);
     for _ in 0..appends {
         writer.append(700);
         writer.wait(LONG_WAIT);
     }
-    writer.seal();
+    writer.write_closing_batch();
     writer
 }
 
 impl Writer {
-    /// Writes the closing batch of an idle log.
-    fn seal(&mut self) {
+    /// Writes the final batch that a log appends when it becomes idle.
+    fn write_closing_batch(&mut self) {
         let mut writes = Vec::new();
         self.log.seal_closing_batch(&mut writes);
         for wal in writes {
@@ -227,32 +228,32 @@ impl Writer {
     /// Crashes the process, and returns the result of the next start.
     fn restart(&mut self) -> Result<Recovered, OpenError> {
         self.disk.crash_process();
-        self.disk.start(&settings(&map())).map(only_core)
+        self.disk.start(&open_settings(&single_node_map())).map(single_core_state)
     }
 
     /// Asserts that a restart either recovers all entries or reports damage.
-    fn assert_nothing_is_lost_silently(&mut self, what: &str) -> Outcome {
+    fn assert_nothing_is_lost_silently(&mut self, what: &str) -> RecoveryOutcome {
         let last = self.last;
         match self.restart() {
-            Err(_) => Outcome::Refused,
+            Err(_) => RecoveryOutcome::Refused,
             Ok(found) if found.log.damage.is_empty() => {
-                assert_eq!(entries(&found).last(), Some(&last), "{what}");
-                Outcome::Intact
+                assert_eq!(entry_indexes(&found).last(), Some(&last), "{what}");
+                RecoveryOutcome::Intact
             }
-            Ok(_) => Outcome::Damaged,
+            Ok(_) => RecoveryOutcome::Damaged,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Outcome {
+enum RecoveryOutcome {
     Intact,
     Damaged,
     Refused,
 }
 
 /// Runs `seeds` seeds, and asserts that each `wanted` result occurs.
-fn run_seeds(seeds: u64, wanted: &[Outcome], mut run: impl FnMut(u64) -> Outcome) {
+fn run_seeds(seeds: u64, wanted: &[RecoveryOutcome], mut run: impl FnMut(u64) -> RecoveryOutcome) {
     let mut tally = BTreeMap::new();
     for seed in 0..seeds {
         *tally.entry(run(seed)).or_insert(0) += 1;
@@ -263,7 +264,7 @@ fn run_seeds(seeds: u64, wanted: &[Outcome], mut run: impl FnMut(u64) -> Outcome
 
 #[test]
 fn a_corrupt_byte_is_detected_anywhere() {
-    run_seeds(300, &[Outcome::Damaged, Outcome::Refused], |seed| {
+    run_seeds(300, &[RecoveryOutcome::Damaged, RecoveryOutcome::Refused], |seed| {
         let mut writer = sealed_writer(seed, 30);
         if seed % 2 == 0 {
             writer.append(200);
@@ -278,7 +279,7 @@ fn a_corrupt_byte_is_detected_anywhere() {
 #[test]
 fn lost_and_misdirected_writes_are_never_silent() {
     for harm in [WriteFault::Lost, WriteFault::Misdirected] {
-        let all = [Outcome::Intact, Outcome::Damaged];
+        let all = [RecoveryOutcome::Intact, RecoveryOutcome::Damaged];
         run_seeds(300, &all, |seed| {
             let mut random = fastrand::Rng::with_seed(seed);
             let mut writer = sealed_writer(seed, random.u32(0..40));
@@ -291,7 +292,7 @@ fn lost_and_misdirected_writes_are_never_silent() {
             let pending = writer.disk.has_pending_damage();
             let found = writer.assert_nothing_is_lost_silently(&format!("{seed}: {harm:?}"));
             assert!(
-                !pending || harm == WriteFault::Misdirected || found == Outcome::Intact,
+                !pending || harm == WriteFault::Misdirected || found == RecoveryOutcome::Intact,
                 "{seed}"
             );
             found
@@ -307,12 +308,13 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
         writer.wait(LONG_WAIT);
         writer.disk.crash_process();
         assert!(writer.disk.lose_tail(), "{seed}");
-        let (map, cores) = (map(), 1 + u16::from(seed % 2 == 0));
-        let start = writer.disk.start(&Settings { cores, ..settings(&map) }).expect("it starts");
+        let (map, cores) = (single_node_map(), 1 + u16::from(seed % 2 == 0));
+        let start =
+            writer.disk.start(&Settings { cores, ..open_settings(&map) }).expect("it starts");
         let home = &start.cores[usize::from(ShardMap::home_core(GROUP, cores).0)];
         let doubt = home.log.groups.get(&GROUP).map(|group| group.loss_kind().is_some());
         assert!(doubt.unwrap_or(home.log.has_unknown_loss), "{seed}");
-        assert!(entries(home).last() < Some(&writer.last), "{seed}");
+        assert!(entry_indexes(home).last() < Some(&writer.last), "{seed}");
     }
     assert!(!blank(1).lose_tail() && !sealed_writer(1, 3).disk.lose_tail(), "nothing is marked");
 }
@@ -320,7 +322,7 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
 /// The only batch that reveals the lost write is still in the cache when the power fails.
 #[test]
 fn an_undetectable_lost_write_is_restored() {
-    run_seeds(300, &[Outcome::Intact], |seed| {
+    run_seeds(300, &[RecoveryOutcome::Intact], |seed| {
         let mut writer = sealed_writer(seed, 3);
         writer.disk.fail_write(CORE, WriteFault::Lost);
         writer.append(500);
@@ -329,14 +331,14 @@ fn an_undetectable_lost_write_is_restored() {
         let acknowledged = writer.durable;
         writer.append(500);
         writer.disk.crash_process();
-        writer.disk.power_loss();
-        match writer.disk.start(&settings(&map())).map(only_core) {
+        writer.disk.lose_power();
+        match writer.disk.start(&open_settings(&single_node_map())).map(single_core_state) {
             Ok(found) if found.log.damage.is_empty() => {
-                assert!(entries(&found).last() >= Some(&acknowledged), "{seed}");
-                Outcome::Intact
+                assert!(entry_indexes(&found).last() >= Some(&acknowledged), "{seed}");
+                RecoveryOutcome::Intact
             }
-            Ok(_) => Outcome::Damaged,
-            Err(_) => Outcome::Refused,
+            Ok(_) => RecoveryOutcome::Damaged,
+            Err(_) => RecoveryOutcome::Refused,
         }
     });
 }
@@ -352,7 +354,7 @@ fn a_failed_write_is_fatal_and_may_be_partly_stored() {
         writer.now = writer.disk.deadline().expect("a write is under way");
         assert_eq!(writer.disk.poll(writer.now), Some((CORE, Output::WriteFailed)));
         let found = writer.restart().expect("torn, if anything");
-        let last = entries(&found).last().copied();
+        let last = entry_indexes(&found).last().copied();
         assert!(last == Some(before) || last == Some(writer.last), "{seed}: {last:?}");
         there += u32::from(last == Some(writer.last));
         not_there += u32::from(last == Some(before));
@@ -364,7 +366,7 @@ fn a_failed_write_is_fatal_and_may_be_partly_stored() {
 fn an_unreadable_block_fails_a_start_and_reads_as_empty() {
     let mut writer = sealed_writer(1, 3);
     let file = FileName::Segment(SegmentId(0));
-    writer.disk.make_unreadable(FilePosition { core: Some(CORE), file, at: 4096 });
+    writer.disk.make_unreadable(FilePosition { core: Some(CORE), file, offset: 4096 });
     let read = LogRead { read_id: 9, segment: SegmentId(0), offset: 4096, length: 4096 };
     writer.disk.read(writer.now, CORE, read);
     writer.now = writer.disk.deadline().expect("a read is under way");
@@ -373,7 +375,7 @@ fn an_unreadable_block_fails_a_start_and_reads_as_empty() {
     let refusal = writer.restart().expect_err("a part of the log cannot be read");
     assert!(matches!(refusal, OpenError::Unreadable { .. }), "{refusal}");
     writer.disk.wipe();
-    assert!(writer.disk.start(&settings(&map())).expect("a blank disk").formatted);
+    assert!(writer.disk.start(&open_settings(&single_node_map())).expect("a blank disk").formatted);
 }
 
 #[test]
@@ -410,7 +412,7 @@ fn a_stalled_disk_completes_nothing_and_a_slow_one_is_late() {
 /// Crashes after renaming a segment but before syncing the directory. The next process writes to the segment, and loses
 /// power. Returns whether the acknowledged entries survive.
 fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
-    let mut writer = writer(seed);
+    let mut writer = writer_with_entry(seed);
     while writer.log.awaited_segment().is_none() {
         writer.append(9_000);
     }
@@ -422,20 +424,20 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
     }
     let (durable, mut disk) = (writer.durable, writer.disk);
     disk.crash_process();
-    let map = map();
+    let map = single_node_map();
     let mut unsettled = disk.cores()[0].volume.clone();
-    let start = disk.start(&settings(&map)).expect("nothing is damaged");
+    let start = disk.start(&open_settings(&map)).expect("nothing is damaged");
     if !settles {
         unsettled.remove_temporary();
         disk.cores_mut()[0].volume = unsettled;
     }
     let config = start.superblock.log_config(CORE);
-    let recovered = only_core(start);
-    let last = entries(&recovered).last().copied().unwrap_or_default();
+    let recovered = single_core_state(start);
+    let last = entry_indexes(&recovered).last().copied().unwrap_or_default();
     assert!(last >= durable, "{seed}");
     let log = Log::resume(config, recovered.log.state);
-    let written = BTreeMap::new();
-    let mut writer = Writer { disk, log, now: writer.now, last, written, durable: last };
+    let flushed = BTreeMap::new();
+    let mut writer = Writer { disk, log, now: writer.now, last, flushed, durable: last };
     let spare = |writer: &Writer| writer.disk.cores()[0].segments.list().len();
     assert!(spare(&writer) > 1, "{seed}: the new segment is there");
     // Append too little to need another segment, whose creation would sync the directory.
@@ -444,9 +446,9 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
         writer.wait(Micros::from_millis(1));
     }
     let durable = writer.durable;
-    writer.disk.power_loss();
-    let found = writer.disk.start(&settings(&map)).map(only_core);
-    found.is_ok_and(|found| entries(&found).last().is_some_and(|&last| last >= durable))
+    writer.disk.lose_power();
+    let found = writer.disk.start(&open_settings(&map)).map(single_core_state);
+    found.is_ok_and(|found| entry_indexes(&found).last().is_some_and(|&last| last >= durable))
 }
 
 #[test]
@@ -458,18 +460,18 @@ fn startup_must_sync_the_directory() {
 
 #[test]
 fn startup_must_sync_the_superblock() {
-    let (map, mut lost) = (map(), 0);
+    let (map, mut lost) = (single_node_map(), 0);
     for seed in 0..20 {
         for settles in [true, false] {
             let mut disk = blank(seed);
-            disk.format(&settings(&map));
+            disk.format(&open_settings(&map));
             disk.crash_process();
             if settles {
-                disk.start(&settings(&map)).expect("formatted");
+                disk.start(&open_settings(&map)).expect("formatted");
             }
             let before = disk.inspect().expect("formatted").0;
-            disk.power_loss();
-            let after = disk.start(&settings(&map)).expect("blank, or as before").superblock;
+            disk.lose_power();
+            let after = disk.start(&open_settings(&map)).expect("blank, or as before").superblock;
             assert!(!settles || after == before, "{seed}: another incarnation");
             lost += u32::from(after != before);
         }
@@ -477,10 +479,10 @@ fn startup_must_sync_the_superblock() {
     assert!(lost > 0, "its name never was lost");
 }
 
-/// Starts the disk with `smp` cores, and returns the group's recovered entries.
-fn restored(disk: &mut Disk, cores: u16, dies: bool) -> Result<Vec<Index>, OpenError> {
-    let map = map();
-    let start = disk.start(&Settings { cores, crashes_in_reshard: dies, ..settings(&map) })?;
+/// Starts the disk with `cores` cores, and returns the group's recovered entries.
+fn recover_entries(disk: &mut Disk, cores: u16, dies: bool) -> Result<Vec<Index>, OpenError> {
+    let map = single_node_map();
+    let start = disk.start(&Settings { cores, crashes_in_reshard: dies, ..open_settings(&map) })?;
     assert_eq!((start.superblock.cores, start.cores.len()), (cores, usize::from(cores)));
     let home = usize::from(ShardMap::home_core(GROUP, cores).0);
     assert!(
@@ -490,7 +492,7 @@ fn restored(disk: &mut Disk, cores: u16, dies: bool) -> Result<Vec<Index>, OpenE
             .enumerate()
             .all(|(core, it)| { core == home || it.log.groups.is_empty() })
     );
-    Ok(entries(&start.cores[home]))
+    Ok(entry_indexes(&start.cores[home]))
 }
 
 #[test]
@@ -502,20 +504,20 @@ fn a_core_count_change_survives_a_crash_at_any_point() {
         writer.disk.crash_process();
         let mut disk = writer.disk;
         for smp in [3, 2, 1] {
-            let died = restored(&mut disk, smp, true).expect_err("it was to die");
+            let died = recover_entries(&mut disk, smp, true).expect_err("it was to die");
             assert!(matches!(died, OpenError::Crashed), "{died}");
             if seed % 2 == 0 {
-                disk.power_loss();
+                disk.lose_power();
             }
             let counts = disk.inspect().expect("one of the layouts").0.cores;
             *(if counts == smp { &mut new } else { &mut old }) += 1;
-            assert_eq!(restored(&mut disk, smp, false).expect("undamaged"), all, "{seed}");
+            assert_eq!(recover_entries(&mut disk, smp, false).expect("undamaged"), all, "{seed}");
             disk.crash_process();
         }
         disk.set_full(true);
-        let refusal = restored(&mut disk, 2, false).expect_err("there is no room");
+        let refusal = recover_entries(&mut disk, 2, false).expect_err("there is no room");
         assert!(matches!(refusal, OpenError::NoSpace), "{refusal}");
-        assert_eq!(restored(&mut disk, 1, false).expect("as before"), all, "{seed}");
+        assert_eq!(recover_entries(&mut disk, 1, false).expect("as before"), all, "{seed}");
     }
     assert!(old > 20 && new > 20, "{old} with the layout before, {new} with the next");
 }
@@ -525,6 +527,6 @@ fn write_errors_and_unused_cores_have_no_pending_damage() {
     let mut writer = sealed_writer(1, 1);
     assert!(writer.disk.fail_write(CORE, WriteFault::Failed) && !writer.disk.has_pending_damage());
     let mut disk = blank(1);
-    disk.start(&settings(&map())).expect("blank");
+    disk.start(&open_settings(&single_node_map())).expect("blank");
     assert!(!disk.fail_write(CORE, WriteFault::Lost) && !disk.has_pending_damage());
 }

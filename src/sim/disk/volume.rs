@@ -47,7 +47,7 @@ pub(super) struct Volume {
     /// All files that have a name, or that a power loss could give back their name.
     files: VecMap<FileId, FileContents>,
     /// Changes of names since the last sync, oldest first.
-    unsynced: Vec<UndoRecord>,
+    unsynced_changes: Vec<UndoRecord>,
     next_file_id: u64,
 }
 
@@ -64,13 +64,11 @@ pub struct PowerLossDamage {
 }
 
 impl FileName {
-    /// Returns the file's final directory entry.
-    pub(super) fn entry(self) -> Entry {
+    pub(super) fn final_entry(self) -> Entry {
         Entry { name: self, temporary: false }
     }
 
-    /// Returns the directory entry used while the file is written.
-    pub(super) fn temporary(self) -> Entry {
+    pub(super) fn temporary_entry(self) -> Entry {
         Entry { name: self, temporary: true }
     }
 }
@@ -104,15 +102,14 @@ impl Volume {
         known
     }
 
-    /// Makes the directory entries durable.
     pub(super) fn sync(&mut self) {
-        self.unsynced.clear();
+        self.unsynced_changes.clear();
         self.drop_unlinked_files();
     }
 
     /// Looks up a file by its final name.
     pub(super) fn open(&self, name: FileName) -> Option<FileId> {
-        self.entries.get(&name.entry()).copied()
+        self.entries.get(&name.final_entry()).copied()
     }
 
     /// A file's contents.
@@ -151,8 +148,8 @@ impl Volume {
 
     /// Simulates a power loss: reverts some of the unsynced directory changes and sectors.
     pub(super) fn lose_power(&mut self, random: &mut fastrand::Rng) -> PowerLossDamage {
-        let kept = random.usize(0..=self.unsynced.len());
-        let undone = self.unsynced.split_off(kept);
+        let kept = random.usize(0..=self.unsynced_changes.len());
+        let undone = self.unsynced_changes.split_off(kept);
         let directory_changes = undone.len();
         for change in undone.into_iter().rev() {
             for (entry, before) in change {
@@ -166,7 +163,7 @@ impl Volume {
 
     fn update_entries(&mut self, to: &[(Entry, Option<FileId>)]) {
         let before = to.iter().map(|(entry, _)| (*entry, self.entries.get(entry).copied()));
-        self.unsynced.push(before.collect());
+        self.unsynced_changes.push(before.collect());
         for &(entry, id) in to {
             self.set_entry(entry, id);
         }
@@ -194,7 +191,7 @@ mod tests {
 
     fn volume_with_file() -> Volume {
         let mut volume = Volume::default();
-        volume.create(FIRST_FILE.entry(), FileContents::zeroes(512));
+        volume.create(FIRST_FILE.final_entry(), FileContents::zeroes(512));
         volume.sync();
         volume
     }
@@ -204,9 +201,9 @@ mod tests {
         let mut outcomes = VecMap::new();
         for seed in 0..100 {
             let mut volume = volume_with_file();
-            volume.create(SECOND_FILE.temporary(), FileContents::zeroes(1));
-            volume.rename(SECOND_FILE.temporary(), SECOND_FILE.entry());
-            volume.remove(FIRST_FILE.entry());
+            volume.create(SECOND_FILE.temporary_entry(), FileContents::zeroes(1));
+            volume.rename(SECOND_FILE.temporary_entry(), SECOND_FILE.final_entry());
+            volume.remove(FIRST_FILE.final_entry());
             let lost = volume.lose_power(&mut fastrand::Rng::with_seed(seed));
             let found = (volume.open(FIRST_FILE).is_some(), volume.open(SECOND_FILE).is_some());
             *outcomes.entry((lost.directory_changes, found)).or_insert(0) += 1;
@@ -220,9 +217,9 @@ mod tests {
     #[test]
     fn sync_persists_names_and_drops_unlinked_files() {
         let mut volume = volume_with_file();
-        volume.rename(FIRST_FILE.entry(), SECOND_FILE.entry());
-        volume.create(FIRST_FILE.entry(), FileContents::zeroes(7));
-        volume.remove(FIRST_FILE.entry());
+        volume.rename(FIRST_FILE.final_entry(), SECOND_FILE.final_entry());
+        volume.create(FIRST_FILE.final_entry(), FileContents::zeroes(7));
+        volume.remove(FIRST_FILE.final_entry());
         volume.sync();
         let lost = volume.lose_power(&mut fastrand::Rng::with_seed(1));
         assert_eq!(lost, PowerLossDamage::default());
@@ -234,8 +231,8 @@ mod tests {
     fn a_reverted_rename_restores_the_replaced_file() {
         let mut volume = volume_with_file();
         let old = volume.open(FIRST_FILE);
-        volume.create(FIRST_FILE.temporary(), FileContents::zeroes(9));
-        volume.rename(FIRST_FILE.temporary(), FIRST_FILE.entry());
+        volume.create(FIRST_FILE.temporary_entry(), FileContents::zeroes(9));
+        volume.rename(FIRST_FILE.temporary_entry(), FIRST_FILE.final_entry());
         assert_ne!(volume.open(FIRST_FILE), old);
         let seeds = (0..).map(fastrand::Rng::with_seed);
         let lost = seeds.map(|mut random| {

@@ -10,7 +10,7 @@ use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Options;
 use sunstar_history::{self as history, Operation};
 
-use super::{Host, Instance, failure};
+use super::{Host, NodeInstance, lifecycle_failure};
 use crate::client::{Client, Records};
 use crate::packet::Port;
 use crate::verdict::{CommandCounts, Failure};
@@ -21,76 +21,72 @@ pub(super) const CLUSTERS_MAX: usize = 4;
 const BITS_PER_CLUSTER: usize = 15;
 
 /// The Redis clients' counters, one in each third of the slots.
-const KEYS: [&str; 3] = ["b", "c", "a"];
+const COUNTER_KEYS: [&str; 3] = ["b", "c", "a"];
 
-/// How long a Redis client waits for its replies.
-const TIMEOUT: Micros = Micros::from_secs(3);
+const REPLY_TIMEOUT: Micros = Micros::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Clients {
     /// The client state for each cluster, by cluster index.
-    clusters: Vec<Counters>,
+    clusters: Vec<CounterWorkload>,
     pipelines: VecMap<ConnectionId, Pipeline>,
     last_connection: u64,
     /// The last answered pipeline of each host: when it was sent, and its error, if any.
     last_answered: VecMap<Host, (Time, Option<String>)>,
-    /// Whether the clients are paused, and so send no writes.
     pub(super) are_paused: bool,
-    /// The counts of the Redis clients' commands by outcome.
-    pub(super) commands: CommandCounts,
+    pub(super) command_counts: CommandCounts,
 }
 
-struct Counters {
-    /// How many increments of each key were sent.
+struct CounterWorkload {
     sent: u64,
-    /// The counts that were acknowledged, for each key.
-    acknowledged: [VecSet<u64>; KEYS.len()],
+    /// The counter values that were acknowledged, for each key.
+    acknowledged: [VecSet<u64>; COUNTER_KEYS.len()],
     native_client: Client,
     records: Records,
 }
 
 /// A pipeline that increments each key once, on its own connection.
 struct Pipeline {
-    node: Instance,
+    node: NodeInstance,
     sent_at: Time,
     /// The highest count of each key that was acknowledged before `sent_at`.
-    lower_bounds: [u64; KEYS.len()],
+    lower_bounds: [u64; COUNTER_KEYS.len()],
     received: String,
 }
 
 impl Clients {
-    pub(super) fn add_cluster(&mut self, first_nodes: &[Instance], random: Rng) {
+    pub(super) fn add_cluster(&mut self, first_nodes: &[NodeInstance], random: Rng) {
         let addresses: Vec<String> =
-            first_nodes.iter().map(|it| it.info().client_address).collect();
+            first_nodes.iter().map(|it| it.node_info().client_address).collect();
         let (number, never) = (self.clusters.len() as u64 + 1, Time(u64::MAX / 2));
         let options = Options { operation_timeout: Micros::from_secs(60), ..Options::default() };
         let native_client = Client::new(number, &addresses, options, random, never);
         let (sent, acknowledged, records) = Default::default();
-        self.clusters.push(Counters { sent, acknowledged, native_client, records });
+        self.clusters.push(CounterWorkload { sent, acknowledged, native_client, records });
     }
 
     /// Writes through `node`, and through its cluster's native client if that is idle.
-    pub(super) fn write(&mut self, node: Instance, world: &mut World) -> Result<(), Failure> {
+    pub(super) fn write(&mut self, node: NodeInstance, world: &mut World) -> Result<(), Failure> {
         if self.are_paused {
             return Ok(());
         }
         self.send_pipeline_to(node, world);
-        let Counters { native_client, records, .. } = &mut self.clusters[node.cluster];
-        if native_client.outstanding().len() == 0 {
+        let CounterWorkload { native_client, records, .. } = &mut self.clusters[node.cluster];
+        if native_client.pending_commands().len() == 0 {
             native_client.submit(
                 b"native".to_vec(),
                 Operation::Increment { delta: 1 },
                 world.now(),
             );
         }
-        native_client.serve(None, world, records)
+        native_client.run_due_work(None, world, records)
     }
 
     /// Sends a pipeline to `node`, unless one is in flight there.
-    pub(super) fn send_pipeline_to(&mut self, node: Instance, world: &mut World) {
+    pub(super) fn send_pipeline_to(&mut self, node: NodeInstance, world: &mut World) {
         let open = self.pipelines.iter().find(|(_, it)| it.node.host == node.host);
         if let Some((&connection, pipeline)) = open {
-            if world.now().since(pipeline.sent_at) < TIMEOUT {
+            if world.now().since(pipeline.sent_at) < REPLY_TIMEOUT {
                 return;
             }
             self.abandon_pipeline(connection, world);
@@ -106,12 +102,13 @@ impl Clients {
             Pipeline { node, sent_at: world.now(), lower_bounds, received: String::new() },
         );
         world.connect(connection, &Port::Redis.address(node.host));
-        let lines = KEYS.map(|key| format!("INCRBY {key} {}\r\n", increment_of(node.cluster)));
+        let lines =
+            COUNTER_KEYS.map(|key| format!("INCRBY {key} {}\r\n", increment_amount(node.cluster)));
         world.send_intact(connection, lines.concat().as_bytes());
     }
 
     /// Checks that `node` has acknowledged a whole pipeline that was sent at `since` or later.
-    pub(super) fn check_served(&self, node: Instance, since: Time) -> Result<(), String> {
+    pub(super) fn check_served(&self, node: NodeInstance, since: Time) -> Result<(), String> {
         match self.last_answered.get(&node.host) {
             Some((sent_at, None)) if *sent_at >= since => Ok(()),
             last => Err(format!("{node:?} has last answered {last:?}")),
@@ -126,15 +123,15 @@ impl Clients {
         // Native clients are numbered from 1.
         let number = usize::try_from(happened.client()).expect("a few clients");
         if let Some(cluster) = number.checked_sub(1) {
-            let Counters { native_client, records, .. } = &mut self.clusters[cluster];
+            let CounterWorkload { native_client, records, .. } = &mut self.clusters[cluster];
             native_client.handle(&happened, world.now());
-            return native_client.serve(None, world, records);
+            return native_client.run_due_work(None, world, records);
         }
         match happened {
             ClientEvent::Received { connection, bytes } => {
                 let pipeline = self.pipelines.get_mut(&connection).expect("it is open");
                 pipeline.received += &String::from_utf8_lossy(&bytes);
-                if pipeline.received.matches('\n').count() == KEYS.len() {
+                if pipeline.received.matches('\n').count() == COUNTER_KEYS.len() {
                     world.close(connection);
                     let pipeline = self.pipelines.remove(&connection).expect("it is open");
                     return self.check_replies(&pipeline, world);
@@ -148,10 +145,10 @@ impl Clients {
 
     /// Ends the native clients, and checks that each has seen one linearizable counter.
     pub(super) fn check_histories(&mut self, world: &mut World) -> Result<(), Failure> {
-        for Counters { native_client, mut records, .. } in self.clusters.drain(..) {
+        for CounterWorkload { native_client, mut records, .. } in self.clusters.drain(..) {
             native_client.terminate(world, &mut records);
             if let Some(finding) = history::check(&records).iter().find(|it| !it.is_clean()) {
-                return Err(failure(
+                return Err(lifecycle_failure(
                     world,
                     "a native client's history cannot be",
                     finding.to_string(),
@@ -164,16 +161,16 @@ impl Clients {
     fn abandon_pipeline(&mut self, connection: ConnectionId, world: &mut World) {
         world.close(connection);
         self.pipelines.remove(&connection);
-        self.commands.unknown += KEYS.len() as u64;
+        self.command_counts.unknown += COUNTER_KEYS.len() as u64;
     }
 
     fn check_replies(&mut self, pipeline: &Pipeline, world: &World) -> Result<(), Failure> {
         let &Pipeline { node, sent_at, lower_bounds, .. } = pipeline;
         let (counters, unit, mut error) =
-            (&mut self.clusters[node.cluster], increment_of(node.cluster), None);
+            (&mut self.clusters[node.cluster], increment_amount(node.cluster), None);
         for (key, reply) in pipeline.received.lines().enumerate() {
             let Some(value) = reply.strip_prefix(':').and_then(|it| it.parse::<u64>().ok()) else {
-                self.commands.unknown += 1;
+                self.command_counts.unknown += 1;
                 error = Some(reply.to_owned());
                 continue;
             };
@@ -183,21 +180,20 @@ impl Clients {
             } else if count <= lower_bounds[key] || !counters.acknowledged[key].insert(count) {
                 "an acknowledged write is lost"
             } else {
-                self.commands.applied += 1;
+                self.command_counts.applied += 1;
                 continue;
             };
             let detail = format!(
                 "{node:?} counts {count} ({value:#x}) for {}, after {}",
-                KEYS[key], lower_bounds[key]
+                COUNTER_KEYS[key], lower_bounds[key]
             );
-            return Err(failure(world, broken, detail));
+            return Err(lifecycle_failure(world, broken, detail));
         }
         self.last_answered.insert(node.host, (sent_at, error));
         Ok(())
     }
 }
 
-/// The amount by which a cluster's Redis clients increment.
-const fn increment_of(cluster: usize) -> u64 {
+const fn increment_amount(cluster: usize) -> u64 {
     1 << (BITS_PER_CLUSTER * cluster)
 }

@@ -5,22 +5,21 @@ use sunstar_peering::InitialState;
 use sunstar_placement::REPLICAS;
 
 use super::clients::CLUSTERS_MAX;
-use super::{Host, Instance, LifecycleRun};
+use super::{Host, LifecycleRun, NodeInstance};
 use crate::event::{Event, FaultEnd};
 use crate::verdict::{Failure, Limits};
 
 /// Enough milliseconds for groups to replace a lost leader, and for every log's end marker to be written.
 const SETTLE_MS: u64 = 4_000;
 
-/// The most members that a cluster grows to.
 const MEMBERS_MAX: usize = 6;
 
-type Episode<S> = fn(&mut S, usize) -> Result<(), Failure>;
+type Scenario<S> = fn(&mut S, usize) -> Result<(), Failure>;
 
 impl LifecycleRun<'_, '_> {
-    pub(super) fn play_episode(&mut self, limits: &Limits) -> Result<(), Failure> {
-        let mut episodes: Vec<(&str, Episode<Self>)> = vec![
-            ("resize", Self::resize),
+    pub(super) fn run_scenario(&mut self, limits: &Limits) -> Result<(), Failure> {
+        let mut episodes: Vec<(&str, Scenario<Self>)> = vec![
+            ("resize", Self::resize_cluster),
             ("migrate", Self::migrate_hosts),
             ("revive", Self::boot_retired_nodes),
             ("wipe", Self::wipe_member),
@@ -44,11 +43,11 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Adds a node, or decommissions one that may have died first.
-    fn resize(&mut self, cluster: usize) -> Result<(), Failure> {
+    fn resize_cluster(&mut self, cluster: usize) -> Result<(), Failure> {
         let size = self.members(cluster).len();
         self.schedule_random_faults(cluster);
         if size <= self.random.usize(REPLICAS..MEMBERS_MAX) {
-            return self.join(cluster);
+            return self.add_node(cluster);
         }
         let node = self.any_member(cluster);
         if self.random.bool() {
@@ -61,11 +60,11 @@ impl LifecycleRun<'_, '_> {
     fn migrate_hosts(&mut self, cluster: usize) -> Result<(), Failure> {
         self.record_event(cluster, "migrate");
         if self.random.bool() {
-            (self.members(cluster).len()..2 * REPLICAS).try_for_each(|_| self.join(cluster))?;
+            (self.members(cluster).len()..2 * REPLICAS).try_for_each(|_| self.add_node(cluster))?;
         }
         for node in self.members(cluster).into_iter().take(REPLICAS) {
             if self.members(cluster).len() == REPLICAS {
-                self.join(cluster)?;
+                self.add_node(cluster)?;
             }
             if self.members(cluster).len() > REPLICAS {
                 self.schedule_random_faults(cluster);
@@ -82,7 +81,7 @@ impl LifecycleRun<'_, '_> {
         self.pending_crash = None;
         let are_wiped = self.random.u8(..3) > 0;
         for (node, disk) in std::mem::take(&mut self.retired_nodes) {
-            if self.installed.contains_key(&node.host) {
+            if self.node_by_host.contains_key(&node.host) {
                 self.retired_nodes.push((node, disk));
             } else if are_wiped && self.is_initial_node(node) {
                 self.record_event(node.cluster, "revive-wiped");
@@ -96,7 +95,7 @@ impl LifecycleRun<'_, '_> {
                 );
             } else {
                 self.record_event(node.cluster, "revive");
-                self.install(node);
+                self.install_node(node);
                 self.world.node_mut(node.host).remount(disk);
                 self.restart(node);
             }
@@ -104,7 +103,7 @@ impl LifecycleRun<'_, '_> {
         self.wait(SETTLE_MS)
     }
 
-    /// A member loses its disk, starts with its usual flags, and is replaced.
+    /// Wipes a member's disk, restarts the member with its usual flags, and readmits it.
     fn wipe_member(&mut self, cluster: usize) -> Result<(), Failure> {
         self.record_event(cluster, "wipe");
         let node =
@@ -112,20 +111,20 @@ impl LifecycleRun<'_, '_> {
         self.replace_disk(node)
     }
 
-    fn replace_disk(&mut self, node: Instance) -> Result<(), Failure> {
+    fn replace_disk(&mut self, node: NodeInstance) -> Result<(), Failure> {
         let cluster = node.cluster;
         if !self.is_initial_node(node) {
             self.start_joined(node, self.map(cluster).expect("all run").clone());
             return self.readmit(node);
         }
-        let state = self.clusters[cluster].state;
+        let state = self.clusters[cluster].initial_state;
         self.start_blank(node, state);
         let founds_alone =
             state == InitialState::Auto && self.clusters[cluster].first_nodes.len() == 1;
         if !founds_alone && self.random.bool() {
             // Stop former members first: a node that reaches only them would mistake them for its cluster.
             self.stop_non_members();
-            let others: Vec<Instance> =
+            let others: Vec<NodeInstance> =
                 self.members(cluster).into_iter().filter(|it| *it != node).collect();
             self.kill_all(&others);
             self.wait(SETTLE_MS)?;
@@ -140,7 +139,6 @@ impl LifecycleRun<'_, '_> {
         self.readmit(node)
     }
 
-    /// Restores a member's disk from an earlier copy.
     fn roll_back_disk(&mut self, cluster: usize) -> Result<(), Failure> {
         self.wait(1_000)?;
         let copies: Vec<usize> = (0..self.disk_copies.len())
@@ -159,7 +157,7 @@ impl LifecycleRun<'_, '_> {
         self.world.node_mut(node.host).remount(copy);
         self.restart(node);
         if !self.members(cluster).into_iter().any(|other| self.trusts_map_from(node, other)) {
-            // The copy is too old for the node to recognize any member, so its directory must be emptied.
+            // The restored disk is too old for the node to recognize any member, so its data directory must be wiped.
             self.record_event(cluster, "outdated");
             self.wait(SETTLE_MS)?;
             return self.replace_disk(node);
@@ -173,14 +171,14 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Whether `node` lists `other` and knows no older disk of it. Only then does `node` accept a newer map from `other`.
-    fn trusts_map_from(&self, node: Instance, other: Instance) -> bool {
+    fn trusts_map_from(&self, node: NodeInstance, other: NodeInstance) -> bool {
         let peering = self.process(node).expect("it was a member then").peering();
         let disk = self.process(other).expect("all run").incarnation;
         peering.nodes().contains_key(&other.node_id)
             && peering.incarnations().known(other.node_id).is_none_or(|it| it.incarnation == disk)
     }
 
-    /// One member misses writes, and another loses them with its log's tail. These two start first.
+    /// Makes one member miss writes and another lose them with its log's tail, then restarts these two before the rest.
     fn lose_tail(&mut self, cluster: usize) -> Result<(), Failure> {
         let mut nodes = self.members(cluster);
         self.random.shuffle(&mut nodes);
@@ -202,9 +200,9 @@ impl LifecycleRun<'_, '_> {
 
     /// Kills all members that hold neither keys nor the shard master, then restarts or decommissions each.
     fn lose_spares(&mut self, cluster: usize) -> Result<(), Failure> {
-        (self.members(cluster).len()..REPLICAS + 2).try_for_each(|_| self.join(cluster))?;
+        (self.members(cluster).len()..REPLICAS + 2).try_for_each(|_| self.add_node(cluster))?;
         let map = self.map(cluster).expect("all run");
-        let holds = |node: &Instance| {
+        let holds = |node: &NodeInstance| {
             let owners = map.groups.iter().filter(|it| !map.owned_slots(it.id).is_empty());
             owners.chain([&map.meta]).any(|it| it.members.contains(&node.node_id))
         };
@@ -233,12 +231,12 @@ impl LifecycleRun<'_, '_> {
         let hosts: Vec<Host> =
             self.clusters[cluster].first_nodes.iter().map(|it| it.host).collect();
         self.stop_non_members();
-        let is_taken = |host| self.installed.get(host).is_some_and(|it| it.cluster != cluster);
+        let is_taken = |host| self.node_by_host.get(host).is_some_and(|it| it.cluster != cluster);
         if self.clusters.len() == CLUSTERS_MAX || hosts.iter().any(is_taken) {
             return Ok(());
         }
         if self.members(cluster).len() < MEMBERS_MAX {
-            self.join(cluster)?;
+            self.add_node(cluster)?;
         }
         self.record_event(cluster, "rebuild");
         for node in self.members(cluster) {
@@ -249,7 +247,7 @@ impl LifecycleRun<'_, '_> {
         self.retired_nodes.retain(|(node, _)| !first_nodes.contains(node));
         let rebuilt = self.create_cluster(&hosts)?;
         if hosts.len() > 1 || self.random.bool() {
-            self.clusters[rebuilt].state = InitialState::Existing;
+            self.clusters[rebuilt].initial_state = InitialState::Existing;
             self.restart_all(&self.members(rebuilt));
         }
         self.boot_retired_nodes(cluster)
@@ -281,13 +279,13 @@ impl LifecycleRun<'_, '_> {
         }
     }
 
-    fn kill_all(&mut self, nodes: &[Instance]) {
+    fn kill_all(&mut self, nodes: &[NodeInstance]) {
         for &node in nodes {
             self.kill(node);
         }
     }
 
-    fn restart_all(&mut self, nodes: &[Instance]) {
+    fn restart_all(&mut self, nodes: &[NodeInstance]) {
         for &node in nodes {
             self.restart(node);
         }

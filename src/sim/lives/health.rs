@@ -5,25 +5,26 @@ use std::fmt::Write;
 use sunstar_placement::{GroupInfo, META, ShardMap};
 use sunstar_reactor::{GroupMembers, Reactor, ReplicaView};
 
-use super::{Instance, LifecycleRun};
+use super::{LifecycleRun, NodeInstance};
 use crate::process::Process;
 use crate::verdict::Failure;
 
 impl LifecycleRun<'_, '_> {
     /// Waits until the cluster matches its map, and every member has caught up and serves clients.
     pub(super) fn await_healthy(&mut self, cluster: usize) -> Result<(), Failure> {
-        let groups =
-            self.retry("a cluster does not come to rest", |story| story.converged_groups(cluster))?;
+        let groups = self.retry_until_ok("a cluster does not come to rest", |story| {
+            story.converged_groups(cluster)
+        })?;
         let members = self.members(cluster);
-        self.retry("a replica does not catch up", |story| {
+        self.retry_until_ok("a replica does not catch up", |story| {
             members.iter().try_for_each(|&node| story.check_caught_up(node, &groups))
         })?;
         self.await_service(&members)
     }
 
     /// Waits until each of `nodes` is ready, and has acknowledged a new write of every key.
-    pub(super) fn await_service(&mut self, nodes: &[Instance]) -> Result<(), Failure> {
-        self.retry("a node does not become ready", |story| {
+    pub(super) fn await_service(&mut self, nodes: &[NodeInstance]) -> Result<(), Failure> {
+        self.retry_until_ok("a node does not become ready", |story| {
             nodes.iter().try_for_each(|&node| {
                 let cores: Vec<&Reactor> = story.reactors(node).collect();
                 let unready = Reactor::unready_groups(&cores);
@@ -31,7 +32,7 @@ impl LifecycleRun<'_, '_> {
             })
         })?;
         let since = self.world.now();
-        self.retry("a member does not serve", |story| {
+        self.retry_until_ok("a member does not serve", |story| {
             let mut result = Ok(());
             for &node in nodes {
                 if let Err(obstacle) = story.clients.check_served(node, since) {
@@ -50,7 +51,10 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Each group's leader, and the members that it knows.
-    pub(super) fn groups(&self, cluster: usize) -> Result<Vec<(Instance, GroupMembers)>, String> {
+    pub(super) fn groups(
+        &self,
+        cluster: usize,
+    ) -> Result<Vec<(NodeInstance, GroupMembers)>, String> {
         let led_by =
             |node| self.reactors(node).flat_map(Reactor::groups_led).map(move |it| (node, it));
         let led: Vec<_> = self.members(cluster).into_iter().flat_map(led_by).collect();
@@ -62,9 +66,9 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Describes every installed node and its replicas, one per line.
-    pub(super) fn describe(&self) -> String {
+    pub(super) fn describe_nodes(&self) -> String {
         let mut text = String::new();
-        for &node in self.installed.values() {
+        for &node in self.node_by_host.values() {
             let waits = self.world.nodes[&node.host]
                 .bootstrapper
                 .as_ref()
@@ -83,15 +87,15 @@ impl LifecycleRun<'_, '_> {
         text
     }
 
-    fn reactors(&self, node: Instance) -> impl Iterator<Item = &Reactor> {
+    fn reactors(&self, node: NodeInstance) -> impl Iterator<Item = &Reactor> {
         self.process(node).into_iter().flat_map(Process::cores).map(|core| &core.reactor)
     }
 
-    fn replica(&self, node: Instance, of: &GroupMembers) -> Option<ReplicaView> {
+    fn replica(&self, node: NodeInstance, of: &GroupMembers) -> Option<ReplicaView> {
         self.reactors(node).flat_map(Reactor::replicas).find(|it| it.group == of.group)
     }
 
-    /// The groups' members, if all nodes reach each other and every group has followed the newest map.
+    /// Returns each group's members, or an error unless all nodes are connected and all groups match the newest map.
     fn converged_groups(&self, cluster: usize) -> Result<Vec<GroupMembers>, String> {
         let map = self.map(cluster).ok_or("no member runs")?;
         for node in self.members(cluster) {
@@ -100,11 +104,11 @@ impl LifecycleRun<'_, '_> {
             if let Some((peer, _)) = peering.nodes().iter().find(|(_, peer)| !peer.up) {
                 return Err(format!("{node:?} does not reach {peer}"));
             }
-            if self.reactors(node).any(|it| it.map_epoch() < map.epoch || it.awaits_gathering()) {
+            if self.reactors(node).any(|it| it.map_epoch() < map.epoch || it.awaits_packing()) {
                 return Err(format!("{node:?} lacks the newest map"));
             }
         }
-        let check = |(info, (leader, it)): (&GroupInfo, (Instance, GroupMembers))| {
+        let check = |(info, (leader, it)): (&GroupInfo, (NodeInstance, GroupMembers))| {
             let replica = self.replica(leader, &it).expect("it leads");
             let has_slots = info.id == META
                 || info.id.lane() > 0
@@ -118,7 +122,7 @@ impl LifecycleRun<'_, '_> {
         map.all_groups().zip(self.groups(cluster)?).map(check).collect()
     }
 
-    fn check_caught_up(&self, node: Instance, groups: &[GroupMembers]) -> Result<(), String> {
+    fn check_caught_up(&self, node: NodeInstance, groups: &[GroupMembers]) -> Result<(), String> {
         let lags = |of: &&GroupMembers| {
             of.voters.contains(&node.node_id)
                 && self

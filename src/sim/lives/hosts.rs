@@ -1,10 +1,10 @@
 //! Starts and stops the processes of a lifecycle run, and moves their disks.
 
-use sunstar_peering::{Bootstrap, Founding, InitialLaneCounts, InitialState, NewCluster};
+use sunstar_peering::{Bootstrap, FoundingConfig, InitialLaneCounts, InitialState, NewCluster};
 use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_reactor::MasterRequest;
 
-use super::{Host, Instance, LifecycleRun, failure};
+use super::{Host, LifecycleRun, NodeInstance, lifecycle_failure};
 use crate::bootstrapper::Bootstrapper;
 use crate::node::Identity;
 use crate::process::Process;
@@ -13,43 +13,44 @@ use crate::shape::node_info;
 use crate::verdict::Failure;
 use crate::world::World;
 
-impl Instance {
-    pub(super) fn info(self) -> NodeInfo {
+impl NodeInstance {
+    pub(super) fn node_info(self) -> NodeInfo {
         NodeInfo { id: self.node_id, ..node_info(self.host) }
     }
 }
 
 impl LifecycleRun<'_, '_> {
-    pub(super) fn process(&self, node: Instance) -> Option<&Process> {
+    pub(super) fn process(&self, node: NodeInstance) -> Option<&Process> {
         self.world.nodes[&node.host].process.as_ref()
     }
 
     /// The hosts on which no member is installed, in random order.
     pub(super) fn free_hosts(&mut self) -> Vec<Host> {
-        let is_free = |host: &Host| self.installed.get(host).is_none_or(|&it| !self.is_member(it));
+        let is_free =
+            |host: &Host| self.node_by_host.get(host).is_none_or(|&it| !self.is_member(it));
         let mut hosts: Vec<Host> = self.world.nodes.keys().copied().filter(is_free).collect();
         self.random.shuffle(&mut hosts);
         hosts
     }
 
-    pub(super) fn is_initial_node(&self, node: Instance) -> bool {
+    pub(super) fn is_initial_node(&self, node: NodeInstance) -> bool {
         self.clusters[node.cluster].first_nodes.contains(&node)
     }
 
     /// Installs `node` with an empty disk, in place of whatever its host had.
-    pub(super) fn install(&mut self, node: Instance) {
+    pub(super) fn install_node(&mut self, node: NodeInstance) {
         self.kill(node);
         self.world.node_mut(node.host).disk.wipe();
         self.disk_copies.retain(|(of, _)| *of != node);
-        self.installed.insert(node.host, node);
+        self.node_by_host.insert(node.host, node);
     }
 
     /// Starts one of a cluster's first nodes on an empty disk.
-    pub(super) fn start_blank(&mut self, node: Instance, state: InitialState) {
-        self.install(node);
+    pub(super) fn start_blank(&mut self, node: NodeInstance, state: InitialState) {
+        self.install_node(node);
         let shape = &self.world.shape;
         let nodes: Vec<NodeInfo> =
-            self.clusters[node.cluster].first_nodes.iter().map(|it| it.info()).collect();
+            self.clusters[node.cluster].first_nodes.iter().map(|it| it.node_info()).collect();
         // A single-node cluster starts with the default settings, so its peer address is empty.
         let is_alone = nodes.len() == 1;
         let named: Vec<_> = nodes
@@ -59,7 +60,7 @@ impl LifecycleRun<'_, '_> {
         let lanes = InitialLaneCounts::new("sunstar", &named, None);
         let founders =
             lanes.founders(if is_alone { 1 } else { shape.lanes }).expect("a node for each lane");
-        let founding = Founding { founders, groups: Some(shape.groups), state };
+        let founding = FoundingConfig { founders, groups: Some(shape.groups), state };
         let listed = nodes.iter().map(|it| (it.id, it.peer_address.clone()));
         let bootstrap = Bootstrap::new(
             self.world.now(),
@@ -75,17 +76,18 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Starts a node on an empty disk, with the map that `--join` has fetched.
-    pub(super) fn start_joined(&mut self, node: Instance, map: ShardMap) {
-        self.install(node);
+    pub(super) fn start_joined(&mut self, node: NodeInstance, map: ShardMap) {
+        self.install_node(node);
         let cluster = self.clusters[node.cluster].identity;
-        self.world
-            .node_mut(node.host)
-            .set_identity(Identity { cluster, node_id: node.node_id, founding: None }, map);
+        self.world.node_mut(node.host).set_identity(
+            Identity { cluster, node_id: node.node_id, founding_settings: None },
+            map,
+        );
         self.start(node);
     }
 
-    /// Starts a node on the disk that it has, unless that disk says that the node was removed.
-    pub(super) fn start(&mut self, node: Instance) {
+    /// Starts a node from its current disk, unless the stored shard map shows that the node was removed.
+    pub(super) fn start(&mut self, node: NodeInstance) {
         let World { nodes, env, shape, .. } = &mut self.world;
         let machine = nodes.get_mut(&node.host).expect("a host of the pool");
         let kept = machine.disk.stored_map().expect("no map is damaged");
@@ -97,71 +99,72 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Starts a node that has run before, with its cluster's present `--initial-cluster-state`.
-    pub(super) fn restart(&mut self, node: Instance) {
+    pub(super) fn restart(&mut self, node: NodeInstance) {
         self.kill(node);
-        if let Some(founding) = &mut self.world.node_mut(node.host).identity.founding {
-            founding.state = self.clusters[node.cluster].state;
+        if let Some(founding) = &mut self.world.node_mut(node.host).identity.founding_settings {
+            founding.state = self.clusters[node.cluster].initial_state;
         }
         self.start(node);
     }
 
-    pub(super) fn kill(&mut self, node: Instance) {
+    pub(super) fn kill(&mut self, node: NodeInstance) {
         self.world.kill(node.host);
     }
 
     /// Switches off a node that is no longer a member, and keeps its disk.
-    pub(super) fn retire(&mut self, node: Instance) {
+    pub(super) fn retire(&mut self, node: NodeInstance) {
         self.kill(node);
         self.clusters[node.cluster].members.retain(|it| *it != node);
         self.disk_copies.retain(|(of, _)| *of != node);
-        self.installed.remove(&node.host);
+        self.node_by_host.remove(&node.host);
         self.retired_nodes.push((node, self.world.node_mut(node.host).unmount()));
     }
 
     pub(super) fn stop_non_members(&mut self) {
-        let strays = self.installed.values().copied().filter(|&it| !self.is_member(it));
+        let strays = self.node_by_host.values().copied().filter(|&it| !self.is_member(it));
         for stray in strays.collect::<Vec<_>>() {
             self.kill(stray);
-            self.installed.remove(&stray.host);
+            self.node_by_host.remove(&stray.host);
         }
     }
 
     /// Sends a report from every running node, including former members, to the shard master that it knows.
     pub(super) fn send_reports(&mut self) {
         self.world.send_reports(|process, now| MasterRequest::State {
-            node: self.installed[&process.node].node_id,
+            node: self.node_by_host[&process.node].node_id,
             state: Box::new(node_report(process, process.peering().map(), now)),
         });
     }
 
     /// Handles a node's discovery of its own or a conflicting cluster, as the production `io` layer does.
-    pub(super) fn drive_bootstrap(&mut self, node: Instance) -> Result<(), Failure> {
+    pub(super) fn drive_bootstrap(&mut self, node: NodeInstance) -> Result<(), Failure> {
         let World { nodes, env, .. } = &mut self.world;
         let machine = nodes.get_mut(&node.host).expect("a host of the pool");
         if let Some(home) = machine.bootstrapper.as_mut().and_then(|it| it.tick(env, node.host)) {
             if home.groups > 0 && self.clusters.iter().any(|it| it.identity == home.cluster) {
-                return Err(failure(
+                return Err(lifecycle_failure(
                     &self.world,
                     "a cluster's groups begin again",
                     format!("{node:?}"),
                 ));
             }
             machine.kill(env);
-            let founding = (home.groups > 0).then_some(home.founding);
+            let founding_settings = (home.groups > 0).then_some(home.founding_config);
             machine.set_identity(
-                Identity { cluster: home.cluster, node_id: node.node_id, founding },
+                Identity { cluster: home.cluster, node_id: node.node_id, founding_settings },
                 home.map,
             );
             self.start(node);
         }
-        let Some(&Process { conflict: Some(rival), has_formatted, .. }) = self.process(node) else {
+        let Some(&Process { rival_cluster: Some(rival), has_formatted, .. }) = self.process(node)
+        else {
             return Ok(());
         };
         if rival.allows_start_over(has_formatted) {
             self.record_event(node.cluster, "started-over");
             self.start_blank(node, InitialState::Auto);
         } else if self.is_member(node) {
-            return Err(failure(
+            return Err(lifecycle_failure(
                 &self.world,
                 "a member stops for a stranger",
                 format!("{node:?}: {rival:?}"),

@@ -3,10 +3,10 @@
 use sunstar_base::{CoreId, NodeId};
 use sunstar_peering::InitialState;
 use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
-use sunstar_reactor::{AdminOutcome, GroupOperation, GroupReason, Input, PlacementOperation};
+use sunstar_reactor::{AdminOutcome, GroupError, GroupOperation, Input, PlacementOperation};
 
-use super::{Cluster, Host, Instance, LifecycleRun};
-use crate::inbox::Queued;
+use super::{Cluster, Host, LifecycleRun, NodeInstance};
+use crate::inbox::InboxItem;
 use crate::verdict::Failure;
 use crate::world::World;
 
@@ -14,8 +14,8 @@ impl LifecycleRun<'_, '_> {
     /// Creates a cluster on `hosts`, and grows it until it can lose a node. Returns its index.
     pub(super) fn create_cluster(&mut self, hosts: &[Host]) -> Result<usize, Failure> {
         let cluster = self.clusters.len();
-        let instance = |(name, &host)| Instance { cluster, node_id: NodeId(name), host };
-        let mut nodes: Vec<Instance> = (1..).zip(hosts).map(instance).collect();
+        let instance = |(name, &host)| NodeInstance { cluster, node_id: NodeId(name), host };
+        let mut nodes: Vec<NodeInstance> = (1..).zip(hosts).map(instance).collect();
         let (first_nodes, members, last_node_id) =
             (nodes.clone(), nodes.clone(), hosts.len() as u64);
         self.clusters.push(Cluster { first_nodes, members, last_node_id, ..Cluster::default() });
@@ -28,18 +28,19 @@ impl LifecycleRun<'_, '_> {
         }
         self.await_healthy(cluster)?;
         self.clusters[cluster].identity = self.world.nodes[&hosts[0]].identity.cluster;
-        (hosts.len()..REPLICAS).try_for_each(|_| self.join(cluster))?;
+        (hosts.len()..REPLICAS).try_for_each(|_| self.add_node(cluster))?;
         Ok(cluster)
     }
 
     /// Adds a node, if a host is free.
-    pub(super) fn join(&mut self, cluster: usize) -> Result<(), Failure> {
+    pub(super) fn add_node(&mut self, cluster: usize) -> Result<(), Failure> {
         let Some(host) = self.free_hosts().pop() else { return Ok(()) };
         self.record_event(cluster, "join");
         self.clusters[cluster].last_node_id += 1;
-        let node = Instance { cluster, node_id: NodeId(self.clusters[cluster].last_node_id), host };
-        self.install(node);
-        let NodeInfo { id, client_address, peer_address } = node.info();
+        let node =
+            NodeInstance { cluster, node_id: NodeId(self.clusters[cluster].last_node_id), host };
+        self.install_node(node);
+        let NodeInfo { id, client_address, peer_address } = node.node_info();
         self.edit_map(
             cluster,
             &PlacementOperation::AddNode {
@@ -50,7 +51,7 @@ impl LifecycleRun<'_, '_> {
                 memory: None,
             },
         )?;
-        let map = self.retry("no map names a node that was added", |story| {
+        let map = self.retry_until_ok("no map names a node that was added", |story| {
             story.map(cluster).filter(|map| map.node(id).is_some()).cloned().ok_or_else(String::new)
         })?;
         self.clusters[cluster].members.push(node);
@@ -59,7 +60,7 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Drains and removes a node, whether it runs or not.
-    pub(super) fn decommission(&mut self, node: Instance) -> Result<(), Failure> {
+    pub(super) fn decommission(&mut self, node: NodeInstance) -> Result<(), Failure> {
         self.record_event(node.cluster, "decommission");
         self.clusters[node.cluster].members.retain(|it| *it != node);
         self.edit_map(node.cluster, &PlacementOperation::Drain { node: node.node_id })?;
@@ -69,18 +70,19 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Readmits a node's new disk, once each group has committed the removal of the old one.
-    pub(super) fn readmit(&mut self, node: Instance) -> Result<(), Failure> {
-        let Instance { cluster, node_id, .. } = node;
-        let incarnation = self.retry("a wiped node does not find its cluster", |story| {
-            let is_home =
-                story.world.nodes[&node.host].identity.cluster == story.clusters[cluster].identity;
-            story
-                .process(node)
-                .filter(|_| is_home)
-                .map(|it| it.incarnation)
-                .ok_or_else(|| format!("{node:?}"))
-        })?;
-        self.retry("a wiped node cannot be replaced", |story| {
+    pub(super) fn readmit(&mut self, node: NodeInstance) -> Result<(), Failure> {
+        let NodeInstance { cluster, node_id, .. } = node;
+        let incarnation =
+            self.retry_until_ok("a wiped node does not find its cluster", |story| {
+                let is_home = story.world.nodes[&node.host].identity.cluster
+                    == story.clusters[cluster].identity;
+                story
+                    .process(node)
+                    .filter(|_| is_home)
+                    .map(|it| it.incarnation)
+                    .ok_or_else(|| format!("{node:?}"))
+            })?;
+        self.retry_until_ok("a wiped node cannot be replaced", |story| {
             let mut groups = story.groups(cluster)?;
             groups.retain(|(_, it)| {
                 let is_out = it.incarnations.get(&node_id) == Some(&incarnation)
@@ -102,7 +104,7 @@ impl LifecycleRun<'_, '_> {
         })
     }
 
-    pub(super) fn any_member(&mut self, cluster: usize) -> Instance {
+    pub(super) fn any_member(&mut self, cluster: usize) -> NodeInstance {
         *self.random.choice(&self.clusters[cluster].members).expect("the cluster has members")
     }
 
@@ -110,11 +112,11 @@ impl LifecycleRun<'_, '_> {
     fn edit_map(&mut self, cluster: usize, operation: &PlacementOperation) -> Result<(), Failure> {
         self.last_request_id += 1;
         let (ticket, mut obstacle) = (self.last_request_id, "no answer".to_owned());
-        self.retry("the shard master does not make a change", |story| {
-            let answers = story.world.nodes.values_mut().flat_map(|it| it.answers.drain(..));
+        self.retry_until_ok("the shard master does not make a change", |story| {
+            let answers = story.world.nodes.values_mut().flat_map(|it| it.replies.drain(..));
             for answer in answers.filter(|it| it.ticket == ticket) {
                 match answer.answer {
-                    AdminOutcome::Placement(Err(it)) if it.reason != GroupReason::NoChange => {
+                    AdminOutcome::Placement(Err(it)) if it.reason != GroupError::NoChange => {
                         obstacle = it.message;
                     }
                     _ => return Ok(()),
@@ -126,10 +128,10 @@ impl LifecycleRun<'_, '_> {
         })
     }
 
-    fn send(&mut self, node: Instance, core: CoreId, input: Input<'static>) {
+    fn send(&mut self, node: NodeInstance, core: CoreId, input: Input<'static>) {
         let World { nodes, env, .. } = &mut self.world;
         if let Some(process) = nodes.get_mut(&node.host).and_then(|it| it.process.as_mut()) {
-            process.push(env, core, Queued::Input(input));
+            process.push(env, core, InboxItem::Input(input));
         }
     }
 }

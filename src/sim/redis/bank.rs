@@ -36,8 +36,8 @@ const BANK_CLIENTS: usize = 5;
 /// The mean number of commands that a bank client sends per round.
 const COMMANDS_PER_ROUND: u8 = 5;
 
-/// The interval between the bank's rounds, in mean pauses of the other Redis clients.
-pub(super) const PAUSES_PER_ROUND: u64 = 2;
+/// The interval between rounds of the bank workload, as a multiple of the other Redis clients' mean pause.
+pub(super) const INTERVAL_FACTOR: u64 = 2;
 
 /// The errors with which a gateway rejects cross-group work before it knows the cluster version.
 pub(super) const NOT_READY_ERRORS: [&str; 4] =
@@ -45,11 +45,10 @@ pub(super) const NOT_READY_ERRORS: [&str; 4] =
 
 #[derive(Debug, Default)]
 pub(crate) struct Bank {
-    prefixes: KeyPrefixes,
+    key_prefixes: KeyPrefixes,
     clients: Vec<BankClient>,
     /// Combined with a round's number, this selects the round's kind of operations.
     seed: u64,
-    /// Whether the workload's initial keys have been created.
     is_initialized: bool,
     /// All values that increments of the shared counter have returned.
     counter_values: BTreeSet<i64>,
@@ -64,7 +63,7 @@ struct BankClient {
     /// The operation to send immediately, as a follow-up to the last reply.
     follow_up: Option<Activity>,
     /// The numbers of the client's acknowledged transactions and single-slot writes.
-    counts: [i64; 2],
+    acked_writes: [i64; 2],
     idle_until: Time,
 }
 
@@ -76,8 +75,8 @@ impl Bank {
         random: &mut Rng,
         world: &mut World,
     ) -> Self {
-        let prefixes = KeyPrefixes::new(tags);
-        world.add_slots(prefixes.all().map(|place| Slot::of_key(place.as_bytes())));
+        let key_prefixes = KeyPrefixes::new(tags);
+        world.track_slots(key_prefixes.all().map(|place| Slot::of_key(place.as_bytes())));
         let numbers = *next_client..*next_client + BANK_CLIENTS as u64;
         *next_client = numbers.end;
         let teller = |id| BankClient {
@@ -86,15 +85,15 @@ impl Bank {
             sender: RetryingSender::new(id, random.fork()),
             expected: Expected::ListElement,
             follow_up: None,
-            counts: [0; 2],
+            acked_writes: [0; 2],
             idle_until: Time(0),
         };
         let clients = numbers.map(teller).collect();
-        Self { prefixes, clients, seed: random.u64(..), ..Self::default() }
+        Self { key_prefixes, clients, seed: random.u64(..), ..Self::default() }
     }
 
-    pub(crate) fn prefixes(&self) -> impl Iterator<Item = String> {
-        self.prefixes.all().cloned()
+    pub(crate) fn key_prefixes(&self) -> impl Iterator<Item = String> {
+        self.key_prefixes.all().cloned()
     }
 
     pub(crate) const fn is_initialized(&self) -> bool {
@@ -105,8 +104,7 @@ impl Bank {
         self.clients.iter().any(|teller| teller.id == number)
     }
 
-    /// Returns a command that is still awaiting its reply, if any.
-    pub(crate) fn outstanding(&self) -> Option<&String> {
+    pub(crate) fn pending_command(&self) -> Option<&String> {
         self.clients.iter().find_map(|it| it.sender.command.as_ref().map(|(command, _)| command))
     }
 
@@ -115,7 +113,7 @@ impl Bank {
         for at in 0..self.clients.len() {
             if let Some(pause_us) = pause_us
                 && self.clients[at].sender.command.is_none()
-                && let Some(business) = self.choose(at, PAUSES_PER_ROUND * pause_us, world)
+                && let Some(business) = self.next_operation(at, INTERVAL_FACTOR * pause_us, world)
             {
                 self.start_operation(at, business, world.now());
             }
@@ -125,7 +123,7 @@ impl Bank {
     }
 
     /// Starts the final reads of all accounts, lists and sets.
-    pub(crate) fn audit(&mut self, now: Time) {
+    pub(crate) fn start_audit(&mut self, now: Time) {
         if self.is_initialized {
             self.start_operation(0, Activity::Audit, now);
             self.start_operation(1, Activity::ReadAccounts, now);
@@ -149,7 +147,7 @@ impl Bank {
             return Ok(());
         }
         let Some(event) = self.check_reply(at, &reply) else {
-            let BankClient { expected, counts, .. } = &self.clients[at];
+            let BankClient { expected, acked_writes: counts, .. } = &self.clients[at];
             let detail = format!("{command}: {reply:?}, not {expected:?} after {counts:?}");
             return Err(("a transaction across groups has a wrong reply", detail));
         };
@@ -158,7 +156,7 @@ impl Bank {
     }
 
     /// Picks an idle client's next operation, if one is due. A round starts every `period_us`.
-    fn choose(&mut self, at: usize, period_us: u64, world: &World) -> Option<Activity> {
+    fn next_operation(&mut self, at: usize, period_us: u64, world: &World) -> Option<Activity> {
         let (teller, now) = (&mut self.clients[at], world.now());
         if teller.follow_up.is_some() || now < teller.idle_until {
             return teller.follow_up.take();
@@ -182,7 +180,7 @@ impl Bank {
             Activity::Initialize => Expected::Initialized,
             Activity::Audit => Expected::AuditTotals,
             Activity::ReadAccounts => {
-                Expected::Balances(self.clients.iter().map(|it| it.counts[0]).collect())
+                Expected::Balances(self.clients.iter().map(|it| it.acked_writes[0]).collect())
             }
             Activity::Transfer(..) | Activity::RenewMarkers => Expected::NextWriteCount(0),
             Activity::MoveListElement(..) => Expected::ListElement,
@@ -196,7 +194,7 @@ impl Bank {
             Activity::Persist(place) => Expected::PersistResult(place),
             Activity::CheckPersisted(_, is_there) => Expected::KeyExists(is_there),
         };
-        let (command, is_bare) = (self.prefixes.command(business, at), business.omits_once());
+        let (command, is_bare) = (self.key_prefixes.command(business, at), business.omits_once());
         let teller = &mut self.clients[at];
         teller.expected = expected;
         teller.sender.submit(command, is_bare, now);
@@ -215,8 +213,8 @@ impl Bank {
                 Some("bank opened")
             }
             (&Expected::NextWriteCount(which), &Reply::Integer(count)) => {
-                (count == teller.counts[which] + 1).then(|| {
-                    teller.counts[which] = count;
+                (count == teller.acked_writes[which] + 1).then(|| {
+                    teller.acked_writes[which] = count;
                     ["transfer across slots", "write beside transfers"][which]
                 })
             }

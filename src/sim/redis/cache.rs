@@ -21,19 +21,19 @@ use crate::world::World;
 /// The values that a connection has read and that were not invalidated since.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    values: BTreeMap<Vec<u8>, Cached>,
-    audit: Audit,
+    values: BTreeMap<Vec<u8>, CacheItem>,
+    audit: AuditPhase,
 }
 
 #[derive(Debug)]
-struct Cached {
+struct CacheItem {
     length: usize,
-    received: Time,
+    received_at: Time,
     is_stale: bool,
 }
 
 #[derive(Debug, Default)]
-enum Audit {
+enum AuditPhase {
     #[default]
     Idle,
     CatchingUp(VecMap<GroupId, Index>),
@@ -47,8 +47,12 @@ impl Cache {
         self.values.contains_key(key)
     }
 
-    pub(super) fn insert(&mut self, key: &[u8], length: usize, received: Time) {
-        self.values.entry(key.to_vec()).or_insert(Cached { length, received, is_stale: false });
+    pub(super) fn insert(&mut self, key: &[u8], length: usize, received_at: Time) {
+        self.values.entry(key.to_vec()).or_insert(CacheItem {
+            length,
+            received_at,
+            is_stale: false,
+        });
     }
 
     /// Drops the keys of an invalidation message; null stands for all.
@@ -63,17 +67,19 @@ impl Cache {
 
     /// Advances the check for lost invalidations. Returns whether to send a `PING`.
     pub(super) fn audit(&mut self, node: NodeId, world: &World, ledger: &Results) -> bool {
-        if let Audit::Idle = self.audit {
+        if let AuditPhase::Idle = self.audit {
             for (key, copy) in &mut self.values {
-                copy.is_stale = ledger.has_changed(key, copy.length, copy.received);
+                copy.is_stale = ledger.has_changed(key, copy.length, copy.received_at);
             }
             if self.values.values().any(|copy| copy.is_stale) {
-                self.audit = Audit::CatchingUp(world.invariants.visible_index.clone());
+                self.audit = AuditPhase::CatchingUp(world.invariants.visible_index.clone());
             }
         }
         self.audit = match &self.audit {
-            Audit::CatchingUp(applied) if has_caught_up(world, node, applied) => Audit::FirstPing,
-            Audit::BetweenPings => Audit::SecondPing,
+            AuditPhase::CatchingUp(applied) if has_caught_up(world, node, applied) => {
+                AuditPhase::FirstPing
+            }
+            AuditPhase::BetweenPings => AuditPhase::SecondPing,
             _ => return false,
         };
         true
@@ -81,8 +87,8 @@ impl Cache {
 
     /// Handles a `PING` reply. After the second one, no stale value may remain cached.
     pub(super) fn handle_pong(&mut self) -> Result<(), Violation> {
-        if let Audit::FirstPing = std::mem::take(&mut self.audit) {
-            self.audit = Audit::BetweenPings;
+        if let AuditPhase::FirstPing = std::mem::take(&mut self.audit) {
+            self.audit = AuditPhase::BetweenPings;
         } else if let Some((key, copy)) = self.values.iter().find(|(_, copy)| copy.is_stale) {
             return Err((
                 "a cached value is not invalidated",

@@ -8,7 +8,7 @@ use sunstar_history::{Begun, Operation, Outcome, Record};
 use super::cache::Cache;
 use super::connection::{Connection, PendingReply};
 use super::observations::Results;
-use super::request::{Form, Request, encode, is_refusal};
+use super::request::{Form, Request, encode_command, is_refusal};
 use crate::client::{LOCAL_ID_BITS, Records};
 use crate::environment::flip_bit;
 use crate::node::Membership;
@@ -18,22 +18,19 @@ use crate::process::Process;
 use crate::workload::{CommandGenerator, Workload};
 use crate::world::{ClientEvent, World};
 
-/// The maximum number of attempts per request.
 const ATTEMPTS_MAX: u32 = 7;
 
 /// The odds that a pipeline's connection drops right after sending, and also that garbage bytes follow a pipeline.
 const FAULT_ONE_IN: u32 = 25;
 
-/// One Redis client.
 #[derive(Debug)]
 pub(crate) struct RedisClient {
     id: u64,
     generator: CommandGenerator,
     random: fastrand::Rng,
     connections: VecMap<NodeId, Connection>,
-    /// The ID of the client's newest connection.
     last_connection: ConnectionId,
-    /// The node for each slot, learned from `MOVED`. Other slots go to `home`.
+    /// The node for each slot, learned from `MOVED`. Other slots go to `default_node`.
     routes: VecMap<Slot, NodeId>,
     default_node: Option<NodeId>,
     /// Requests that wait to be sent.
@@ -64,7 +61,7 @@ impl RedisClient {
     }
 
     /// Returns the number of requests that are waiting to be sent or answered.
-    pub(crate) fn outstanding(&self) -> usize {
+    pub(crate) fn pending_count(&self) -> usize {
         let sent = self
             .connections
             .values()
@@ -107,7 +104,7 @@ impl RedisClient {
     pub(crate) fn poll(&mut self, habits: Option<&Workload>, world: &mut World, ledger: &Results) {
         let now = world.now();
         let habits =
-            habits.filter(|it| now >= self.idle_until && self.outstanding() < it.outstanding_max);
+            habits.filter(|it| now >= self.idle_until && self.pending_count() < it.outstanding_max);
         if let Some(habits) = habits {
             self.begin_pipeline(habits, world);
         }
@@ -124,7 +121,7 @@ impl RedisClient {
                 connection.queue_command("PING", PendingReply::Pong);
             }
             let sends = connection.flush(node, world);
-            // A machine that is switched off for good never resets its connections.
+            // Disconnect from a retired node, because a powered-off machine never resets its connections.
             let is_gone = world.nodes[&node].membership == Membership::Retired;
             if is_gone || sends && habits.is_some() && self.random.u32(..FAULT_ONE_IN) == 0 {
                 lost.push(node);
@@ -140,7 +137,6 @@ impl RedisClient {
         }
     }
 
-    /// Handles an event of one of the client's connections.
     pub(crate) fn handle(
         &mut self,
         happened: &ClientEvent,
@@ -172,7 +168,7 @@ impl RedisClient {
         }
         for _ in 0..self.random.usize(1..=habits.outstanding_max) {
             let operations = self.generator.generate(habits);
-            // Reading a cached key again would hide that the node has stopped tracking it.
+            // Skip reads of cached keys: a new read would hide that the node has stopped tracking the key.
             let mut caches = self.connections.values().filter_map(|it| it.cache.as_ref());
             if !matches!(&operations[..], [(key, Operation::Get)] if caches.any(|it| it.contains(key)))
             {
@@ -195,7 +191,7 @@ impl RedisClient {
     fn send_garbage(&mut self, node: NodeId, world: &mut World) {
         let mut bytes = Vec::new();
         for _ in 0..3 {
-            encode(&[b"INCRBY", b"garbage", b"1"], &mut bytes);
+            encode_command(&[b"INCRBY", b"garbage", b"1"], &mut bytes);
         }
         flip_bit(&mut bytes, &mut self.random);
         self.last_connection.0 += 1;
@@ -313,7 +309,7 @@ impl RedisClient {
                     {
                         cache.insert(&command.key, answer.value.as_ref().map_or(0, Vec::len), now);
                     }
-                    let record = record(command, Outcome::Applied(answer), now);
+                    let record = history_record(command, Outcome::Applied(answer), now);
                     ledger.record(&record, (!request.may_have_run).then_some(connection.id));
                     self.records.push(record);
                 }
@@ -345,8 +341,9 @@ impl RedisClient {
         } else {
             Outcome::Rejected { reason }
         };
-        self.records
-            .extend(request.commands.into_iter().map(|it| record(it, outcome.clone(), now)));
+        self.records.extend(
+            request.commands.into_iter().map(|it| history_record(it, outcome.clone(), now)),
+        );
     }
 
     fn default_node(&mut self, world: &World) -> NodeId {
@@ -402,6 +399,6 @@ fn watches_absent_keys(slot: Slot, world: &World) -> bool {
     groups.any(|it| it.group == owner && ClusterVersion(it.version).rules().marks_absent_keys())
 }
 
-fn record(command: Begun, outcome: Outcome, now: Time) -> Record {
+fn history_record(command: Begun, outcome: Outcome, now: Time) -> Record {
     command.ended(SessionId::default(), Sequence::default(), now, outcome)
 }

@@ -12,7 +12,7 @@ mod queue;
 use std::collections::VecDeque;
 
 use fastrand::Rng;
-use model::Model;
+use model::CollectionModel;
 use queue::Queue;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, Slot, Time};
@@ -23,8 +23,7 @@ use super::sender::RetryingSender;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
 
-/// The private collection of each client.
-const OWN_KEYS: [&str; 4] = ["hash{one}", "list{one}", "set{other}", "zset{other}"];
+const PER_CLIENT_KEYS: [&str; 4] = ["hash{one}", "list{one}", "set{other}", "zset{other}"];
 const LIST_QUEUE: &str = "fifo{one}";
 const ZSET_QUEUE: &str = "ranked{other}";
 
@@ -40,7 +39,7 @@ struct Client {
     id: u64,
     random: Rng,
     sender: RetryingSender,
-    model: Model,
+    model: CollectionModel,
     /// Whether this client unblocks the others with pushes, and so never blocks without a timeout itself.
     is_producer: bool,
     /// Whether blocking pops omit `ONCE`, as in libraries. They then need a timeout, since a popped element may be lost.
@@ -54,17 +53,17 @@ struct Client {
 impl CollectionClients {
     /// Creates the clients, numbering them from `next_client`.
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        world.add_slots(OWN_KEYS.map(|key| Slot::of_key(key.as_bytes())));
+        world.track_slots(PER_CLIENT_KEYS.map(|key| Slot::of_key(key.as_bytes())));
         let blocks_without_once = random.u8(..3) == 0;
-        let clients = OWN_KEYS.map(|key| {
+        let clients = PER_CLIENT_KEYS.map(|key| {
             let id = *next_client;
             *next_client += 1;
             let client = Client {
                 id,
                 random: random.fork(),
                 sender: RetryingSender::new(id, random.fork()),
-                model: Model::new(key, world.shape.limits.reply_max, random),
-                is_producer: key == OWN_KEYS[0],
+                model: CollectionModel::new(key, world.shape.limits.reply_max, random),
+                is_producer: key == PER_CLIENT_KEYS[0],
                 blocks_without_once,
                 final_commands: VecDeque::new(),
                 push_count: 0,
@@ -103,7 +102,7 @@ impl CollectionClients {
             }
             _ => ledger.count("collection"),
         }
-        let (told, span) = (numbers(&reply), began..world.now());
+        let (told, span) = (numbers_in_reply(&reply), began..world.now());
         let Some(key) = queue_of(&command) else {
             return client.model.apply(&command, told.clone()).map_err(|expected| {
                 (
@@ -131,8 +130,7 @@ impl CollectionClients {
         Ok(())
     }
 
-    /// Returns a command that is still awaiting its reply, if any.
-    pub(crate) fn outstanding(&self) -> Option<&String> {
+    pub(crate) fn pending_command(&self) -> Option<&String> {
         self.clients.values().find_map(|it| it.command().or(it.final_commands.front()))
     }
 
@@ -214,12 +212,11 @@ fn queue_of(command: &str) -> Option<&'static str> {
     [LIST_QUEUE, ZSET_QUEUE].into_iter().find(|&key| command.split(' ').nth(1) == Some(key))
 }
 
-/// All numbers in a reply, whether integers or strings.
-fn numbers(reply: &Reply) -> Vec<u64> {
+fn numbers_in_reply(reply: &Reply) -> Vec<u64> {
     match reply {
         Reply::Integer(number) => vec![number.cast_unsigned()],
         Reply::Bulk(text) => Vec::from_iter(String::from_utf8_lossy(text).parse()),
-        Reply::Array(replies) => replies.iter().flat_map(numbers).collect(),
+        Reply::Array(replies) => replies.iter().flat_map(numbers_in_reply).collect(),
         _ => Vec::new(),
     }
 }

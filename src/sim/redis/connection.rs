@@ -8,10 +8,9 @@ use sunstar_wire::resp::{ReadError, Reader, Token};
 
 use super::cache::Cache;
 use super::observations::Results;
-use super::request::{Form, Request, encode};
+use super::request::{Form, Request, encode_command};
 use crate::world::World;
 
-/// A connection to one node.
 #[derive(Debug, Default)]
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
@@ -45,7 +44,7 @@ impl Connection {
     }
 
     pub(super) fn queue_command(&mut self, words: &str, awaited: PendingReply) {
-        encode(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut self.output);
+        encode_command(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut self.output);
         self.pending_replies.push_back((awaited, 1));
     }
 
@@ -54,7 +53,7 @@ impl Connection {
         self.pending_replies.push_back((PendingReply::Request(request), count));
     }
 
-    /// Sends the output if it can, and returns whether it did.
+    /// Sends the buffered output if possible, and returns whether it was sent.
     pub(super) fn flush(&mut self, node: NodeId, world: &mut World) -> bool {
         let sends = self.is_established && !self.output.is_empty();
         if sends {
@@ -86,7 +85,7 @@ impl Connection {
     pub(super) fn poll(&mut self, ledger: &mut Results) -> Option<(PendingReply, Vec<Reply>)> {
         loop {
             let mut reader = Reader::new(&self.input);
-            let reply = read(&mut reader)?;
+            let reply = parse_reply(&mut reader)?;
             let (is_push, length) = (self.input[0] == b'>', reader.position());
             self.input.drain(..length);
             if let (true, Reply::Array(message)) = (is_push, &reply) {
@@ -108,7 +107,7 @@ impl Connection {
 }
 
 /// Reads a value of RESP2 or RESP3, if it is whole. Maps and pushes become arrays.
-fn read(reader: &mut Reader<'_>) -> Option<Reply> {
+fn parse_reply(reader: &mut Reader<'_>) -> Option<Reply> {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let count = match reader.token() {
         Err(ReadError::Incomplete) => return None,
@@ -121,5 +120,5 @@ fn read(reader: &mut Reader<'_>) -> Option<Reply> {
         Ok(Token::Map(count)) => 2 * count,
         other => panic!("no command of this client is answered with {other:?}"),
     };
-    (0..count).map(|_| read(reader)).collect::<Option<_>>().map(Reply::Array)
+    (0..count).map(|_| parse_reply(reader)).collect::<Option<_>>().map(Reply::Array)
 }

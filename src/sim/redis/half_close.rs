@@ -12,7 +12,6 @@ use crate::client::LOCAL_ID_BITS;
 use crate::packet::Port;
 use crate::world::{ClientEvent, World};
 
-/// The connections of all half-closing Redis clients.
 #[derive(Debug, Default)]
 pub(crate) struct HalfCloseClients {
     client_number: u64,
@@ -26,7 +25,6 @@ struct OneShotConnection {
     node: NodeId,
     connection: Connection,
     replies: Vec<Reply>,
-    /// Whether to half-close the connection as soon as it is established.
     closes_on_connect: bool,
     is_closed: bool,
 }
@@ -106,7 +104,7 @@ impl HalfCloseClients {
     }
 
     /// Sends further commands, and closes the sending half.
-    pub(crate) fn send_last(&mut self, id: ConnectionId, commands: &[String], world: &mut World) {
+    pub(crate) fn half_close(&mut self, id: ConnectionId, commands: &[String], world: &mut World) {
         let visit = self.connections.get_mut(&id).expect("it was begun");
         for command in commands {
             visit.connection.queue_command(command, PendingReply::Ignored);

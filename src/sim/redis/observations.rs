@@ -6,23 +6,22 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_history::{Operation, Record};
 
 use super::order::{OrderKey, Pipelines};
-use crate::workload::REDIS_LIST;
+use crate::workload::LIST_PREFIX;
 
-/// The combined observations of all Redis clients of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     pub(crate) pipelines: Pipelines,
     /// Counts of notable events, which show that the checks were exercised.
-    pub(crate) events: BTreeMap<&'static str, u64>,
-    /// The greatest length of each list.
-    lengths: BTreeMap<Vec<u8>, usize>,
+    pub(crate) event_counts: BTreeMap<&'static str, u64>,
+    /// The greatest observed length of each list.
+    list_lengths: BTreeMap<Vec<u8>, usize>,
     /// When the latest acknowledged overwrite of each key began.
     overwritten_at: BTreeMap<Vec<u8>, Time>,
 }
 
 impl Results {
     pub(crate) fn count(&mut self, event: &'static str) {
-        *self.events.entry(event).or_default() += 1;
+        *self.event_counts.entry(event).or_default() += 1;
     }
 
     /// Records a completed command, with the connection on which it ran if that is known.
@@ -32,10 +31,10 @@ impl Results {
             let latest = self.overwritten_at.entry(key.clone()).or_default();
             *latest = record.invoked.max(*latest);
         }
-        if key.starts_with(REDIS_LIST.as_bytes()) {
+        if key.starts_with(LIST_PREFIX.as_bytes()) {
             let appended = usize::try_from(answer.number).expect("a length");
             let list_length = answer.value.as_ref().map_or(appended, Vec::len);
-            let greatest = self.lengths.entry(key.clone()).or_default();
+            let greatest = self.list_lengths.entry(key.clone()).or_default();
             *greatest = list_length.max(*greatest);
             if let Some(connection) = connection {
                 self.pipelines.push(
@@ -49,6 +48,6 @@ impl Results {
 
     /// Whether a value of this length, received at this time, has certainly changed since it was read.
     pub(super) fn has_changed(&self, key: &[u8], length: usize, received: Time) -> bool {
-        self.lengths.get(key) > Some(&length) || self.overwritten_at.get(key) > Some(&received)
+        self.list_lengths.get(key) > Some(&length) || self.overwritten_at.get(key) > Some(&received)
     }
 }

@@ -22,11 +22,9 @@ use crate::world::{ClientEvent, World};
 const CLIENT_COUNT: usize = 3;
 const KEY_COUNT: usize = 12;
 
-/// The maximum number of commands in a pipeline.
 const PIPELINE_LENGTH_MAX: usize = 16;
 
-/// The maximum offset between the start times of the clients' pipelines.
-const JITTER_US: u64 = 2_000;
+const START_JITTER_US: u64 = 2_000;
 
 const WRITE_SCRIPT: &str = "return\tredis.call('zadd',KEYS[1],'GT',ARGV[1],ARGV[2])";
 
@@ -34,21 +32,21 @@ const WRITE_SCRIPT: &str = "return\tredis.call('zadd',KEYS[1],'GT',ARGV[1],ARGV[
 type WriteNumbers = [i64; CLIENT_COUNT];
 
 #[derive(Debug, Default)]
-pub(crate) struct Checker {
+pub(crate) struct PipelineChecker {
     clients: Vec<PipelineClient>,
     /// The highest write number of each client seen by any completed pipeline.
     highest_seen: WriteNumbers,
     /// The client, key index and number of every acknowledged write.
-    acknowledged: BTreeSet<(usize, usize, i64)>,
+    acked_writes: BTreeSet<(usize, usize, i64)>,
 }
 
 #[derive(Debug)]
 struct PipelineClient {
     id: u64,
     random: Rng,
-    link: Option<(NodeId, Connection)>,
+    connection: Option<(NodeId, Connection)>,
     last_connection: ConnectionId,
-    writes: i64,
+    write_count: i64,
     pipeline: Option<Pipeline>,
     idle_until: Time,
 }
@@ -57,27 +55,29 @@ struct PipelineClient {
 #[derive(Debug)]
 struct Pipeline {
     sent_at: Time,
-    text: String,
+    label: String,
     /// The highest write numbers that had been seen when the pipeline started.
     seen_at_start: WriteNumbers,
     /// The key index of each command, with its write number if it is a write.
     commands: Vec<(usize, Option<i64>)>,
     replies: Vec<Reply>,
     /// The pipeline's writes that a reader failed to see, each with a description.
-    missed: Vec<(i64, String)>,
+    unseen: Vec<(i64, String)>,
 }
 
-impl Checker {
+impl PipelineChecker {
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        world.add_slots((0..KEY_COUNT).step_by(4).map(|leg| Slot::of_key(key(leg).as_bytes())));
+        world.track_slots(
+            (0..KEY_COUNT).step_by(4).map(|leg| Slot::of_key(key_name(leg).as_bytes())),
+        );
         let numbers = *next_client..*next_client + CLIENT_COUNT as u64;
         *next_client = numbers.end;
         let runner = |id| PipelineClient {
             id,
             random: random.fork(),
-            link: None,
+            connection: None,
             last_connection: ConnectionId(id << LOCAL_ID_BITS),
-            writes: 0,
+            write_count: 0,
             pipeline: None,
             idle_until: Time(0),
         };
@@ -88,18 +88,17 @@ impl Checker {
         self.clients.iter().any(|runner| runner.id == number)
     }
 
-    /// Returns a pipeline that is still awaiting replies, if any.
-    pub(crate) fn outstanding(&self) -> Option<&String> {
-        self.clients.iter().find_map(|runner| runner.pipeline.as_ref().map(|lap| &lap.text))
+    pub(crate) fn pending_pipeline(&self) -> Option<&String> {
+        self.clients.iter().find_map(|runner| runner.pipeline.as_ref().map(|lap| &lap.label))
     }
 
     /// Sends pending output. Starts new pipelines only if `pause_us`, the mean pause, is given.
     pub(crate) fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
         let now = world.now();
         for (at, runner) in self.clients.iter_mut().enumerate() {
-            // A machine that is switched off for good never resets its connections.
+            // Disconnect from a retired node, because a powered-off machine never resets its connections.
             if runner
-                .link
+                .connection
                 .as_ref()
                 .is_some_and(|(node, _)| world.nodes[node].membership == Membership::Retired)
             {
@@ -108,18 +107,18 @@ impl Checker {
             // All clients wake at the same time, so that their pipelines overlap. A shortened pause cuts a long wait
             // short, which could otherwise outlast the migration that it targets.
             let is_due = |period: &u64| {
-                runner.idle_until <= now || runner.idle_until.0 > now.0 + period + JITTER_US
+                runner.idle_until <= now || runner.idle_until.0 > now.0 + period + START_JITTER_US
             };
             if let Some(period) = pause_us
                 .map(|it| 8 * it.max(1))
                 .filter(|it| runner.pipeline.is_none() && is_due(it))
             {
-                runner.idle_until =
-                    Time((now.0 / period + 1) * period) + Micros(runner.random.u64(..JITTER_US));
+                runner.idle_until = Time((now.0 / period + 1) * period)
+                    + Micros(runner.random.u64(..START_JITTER_US));
                 world.set_timer(runner.id, runner.idle_until);
                 runner.send_pipeline(at, self.highest_seen, world);
             }
-            if let Some((node, connection)) = &mut runner.link {
+            if let Some((node, connection)) = &mut runner.connection {
                 connection.flush(*node, world);
             }
         }
@@ -134,7 +133,7 @@ impl Checker {
     ) -> Result<(), Violation> {
         let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
         let lap = self.clients[at].handle(happened, world, ledger);
-        let Some(lap) = lap.filter(|lap| world.env.unordered_at < lap.sent_at) else {
+        let Some(lap) = lap.filter(|lap| world.env.pipelines_unordered_at < lap.sent_at) else {
             return Ok(());
         };
         ledger.count("pipeline across slots");
@@ -156,11 +155,11 @@ impl Checker {
             match (write, reply) {
                 (_, Reply::Error(_)) => {}
                 (Some(number), _) => {
-                    if let Some((_, how)) = lap.missed.iter().find(|(missed, _)| *missed == number)
+                    if let Some((_, how)) = lap.unseen.iter().find(|(missed, _)| *missed == number)
                     {
                         return Err(how.clone());
                     }
-                    self.acknowledged.insert((at, leg, number));
+                    self.acked_writes.insert((at, leg, number));
                     known[at] = number;
                 }
                 (None, Reply::Array(scores)) => {
@@ -168,21 +167,23 @@ impl Checker {
                         let how = || {
                             format!(
                                 "command {place} of `{}` misses a write of {runner}: {:?}, after {:?}",
-                                lap.text, lap.replies, lap.seen_at_start
+                                lap.label, lap.replies, lap.seen_at_start
                             )
                         };
                         self.check_read(runner, leg, score, known[runner], how)?;
                         known[runner] = known[runner].max(score);
                     }
                 }
-                (None, other) => return Err(format!("{other:?} in the replies to `{}`", lap.text)),
+                (None, other) => {
+                    return Err(format!("{other:?} in the replies to `{}`", lap.label));
+                }
             }
         }
         self.highest_seen.iter_mut().zip(known).for_each(|(all, own)| *all = own.max(*all));
         Ok(())
     }
 
-    /// Checks a read that `found` one write number of a client, given that number `known` had already taken effect.
+    /// Checks a read that returned a client's write number `found`, when its write `known` had already taken effect.
     fn check_read(
         &mut self,
         runner: usize,
@@ -194,14 +195,14 @@ impl Checker {
         if found >= known {
             return Ok(());
         }
-        if self.acknowledged.range((runner, leg, found + 1)..=(runner, leg, known)).next().is_some()
+        if self.acked_writes.range((runner, leg, found + 1)..=(runner, leg, known)).next().is_some()
         {
             return Err(how());
         }
         if let Some(lap) = &mut self.clients[runner].pipeline {
             let numbers =
                 lap.commands.iter().filter_map(|&(own, write)| write.filter(|_| own == leg));
-            lap.missed
+            lap.unseen
                 .extend(numbers.filter(|&it| found < it && it <= known).map(|it| (it, how())));
         }
         Ok(())
@@ -210,7 +211,7 @@ impl Checker {
 
 impl PipelineClient {
     fn send_pipeline(&mut self, at: usize, seen_at_start: WriteNumbers, world: &mut World) {
-        let (_, connection) = self.link.get_or_insert_with(|| {
+        let (_, connection) = self.connection.get_or_insert_with(|| {
             let node = self.random.choice(world.members()).expect("a cluster has members");
             self.last_connection.0 += 1;
             world.connect(self.last_connection, &Port::Redis.address(node));
@@ -222,8 +223,8 @@ impl PipelineClient {
         for _ in 0..self.random.usize(2..=PIPELINE_LENGTH_MAX) {
             let (leg, writes) =
                 (self.random.usize(..KEY_COUNT), self.random.u8(..4) < writes_in_four);
-            self.writes += i64::from(writes);
-            let (key, number) = (key(leg), self.writes);
+            self.write_count += i64::from(writes);
+            let (key, number) = (key_name(leg), self.write_count);
             lines.push(match self.random.u8(..8) {
                 _ if !writes => format!("ZMSCORE {key} 0 1 2"),
                 0 => format!("EVAL {WRITE_SCRIPT} 1 {key} {number} {at}"),
@@ -234,9 +235,9 @@ impl PipelineClient {
         for line in &lines {
             connection.queue_command(line, PendingReply::Ignored);
         }
-        let (sent_at, text, (replies, missed)) =
+        let (sent_at, label, (replies, unseen)) =
             (world.now(), lines.join("; "), Default::default());
-        self.pipeline = Some(Pipeline { sent_at, text, seen_at_start, commands, replies, missed });
+        self.pipeline = Some(Pipeline { sent_at, label, seen_at_start, commands, replies, unseen });
     }
 
     /// Handles a connection event, and returns the pipeline once it has all its replies.
@@ -247,7 +248,7 @@ impl PipelineClient {
         ledger: &mut Results,
     ) -> Option<Pipeline> {
         let (node, connection) =
-            self.link.as_mut().filter(|(_, it)| Some(it.id) == happened.connection())?;
+            self.connection.as_mut().filter(|(_, it)| Some(it.id) == happened.connection())?;
         match happened {
             ClientEvent::Connected { .. } => connection.is_established = true,
             ClientEvent::Received { bytes, .. } => {
@@ -264,7 +265,7 @@ impl PipelineClient {
 
     /// Closes the connection, and discards the pipeline in flight, whose outcome is unknown.
     fn disconnect(&mut self, world: &mut World) {
-        if let Some((_, connection)) = self.link.take() {
+        if let Some((_, connection)) = self.connection.take() {
             world.close(connection.id);
         }
         self.pipeline = None;
@@ -281,7 +282,7 @@ fn migration_event(world: &World) -> Option<&'static str> {
     (!world.invariants.migrating_groups().is_empty()).then_some(event)
 }
 
-fn key(leg: usize) -> String {
+fn key_name(leg: usize) -> String {
     format!("leg{leg}")
 }
 

@@ -18,7 +18,6 @@ pub(super) struct Request {
     pub(super) may_have_run: bool,
 }
 
-/// How a request is sent.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Plain,
@@ -67,16 +66,16 @@ impl Request {
                 );
             }
             Form::Watch => {
-                encode(&[b"WATCH", &first.key], out);
-                encode(&[b"GET", &first.key], out);
+                encode_command(&[b"WATCH", &first.key], out);
+                encode_command(&[b"GET", &first.key], out);
                 return 2;
             }
             Form::Transaction | Form::ExecAfterWatch => {
-                encode(&[b"MULTI"], out);
+                encode_command(&[b"MULTI"], out);
                 for command in &self.commands {
                     encode_operation(&[], command, out);
                 }
-                encode(&[b"EXEC"], out);
+                encode_command(&[b"EXEC"], out);
                 return self.commands.len() + 2;
             }
         }
@@ -101,7 +100,7 @@ pub(crate) fn is_refusal(error: &str) -> bool {
     REJECTION_CODES.iter().any(|code| error.starts_with(code))
 }
 
-pub(super) fn encode(arguments: &[&[u8]], out: &mut Vec<u8>) {
+pub(super) fn encode_command(arguments: &[&[u8]], out: &mut Vec<u8>) {
     let mut writer = Writer::new(out, Protocol::default());
     writer.array(arguments.len());
     for argument in arguments {
@@ -110,7 +109,7 @@ pub(super) fn encode(arguments: &[&[u8]], out: &mut Vec<u8>) {
 }
 
 fn encode_operation(prefix: &[&[u8]], Begun { key, operation, .. }: &Begun, out: &mut Vec<u8>) {
-    let mut put = |arguments: &[&[u8]]| encode(&[prefix, arguments].concat(), out);
+    let mut put = |arguments: &[&[u8]]| encode_command(&[prefix, arguments].concat(), out);
     match operation {
         Operation::Get => put(&[b"GET", key]),
         Operation::Put { value } | Operation::CompareAndSet { value, .. } => {

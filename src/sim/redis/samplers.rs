@@ -16,7 +16,7 @@ use sunstar_commands::{CommandTip, Flags};
 use sunstar_generator::{self as generator, Sample};
 use sunstar_kv::{Command, Machine, Operation, Position};
 
-use super::bank::{NOT_READY_ERRORS, PAUSES_PER_ROUND};
+use super::bank::{INTERVAL_FACTOR, NOT_READY_ERRORS};
 use super::observations::Results;
 use super::sender::RetryingSender;
 use crate::probes::Violation;
@@ -24,20 +24,21 @@ use crate::world::{ClientEvent, World};
 
 const FUZZER_COUNT: u64 = 2;
 
-/// The hash tags of two slots that `Checker` uses.
-const PIPELINE_TAGS: [&str; 2] = ["{leg0}", "{leg4}"];
+/// The hash tags of two slots that `PipelineChecker` uses.
+const PIPELINE_HASH_TAGS: [&str; 2] = ["{leg0}", "{leg4}"];
 
 /// The reference state machine's fixed time. No generated timestamp is near it or near the cluster's time.
 const REFERENCE_TIME: WallTime = WallTime(1_700_000_000_000_000);
 
-/// Words of commands whose replies depend on clocks. That includes expiry dates, since a TTL counts elapsed time.
-const TIMED: [&str; 6] = ["CLAIM", "FULL", "HEXPIRETIME", "HPEXPIRETIME", "HPTTL", "HTTL"];
+/// Command names and options with clock-dependent replies. Expiry times count too, since a TTL measures elapsed time.
+const CLOCK_DEPENDENT_WORDS: [&str; 6] =
+    ["CLAIM", "FULL", "HEXPIRETIME", "HPEXPIRETIME", "HPTTL", "HTTL"];
 
 /// A script that runs the commands in its arguments, each prefixed with its word count.
 const FILL_SCRIPT: &str = "local at = 1
     while ARGV[at] do redis.call(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end";
 
-const CALL: &str = "return redis.pcall(unpack(ARGV))";
+const PCALL: &str = "return redis.pcall(unpack(ARGV))";
 
 /// A script that deletes the keys and returns a digest of them, since `ONCE` stores replies and memory may be low.
 /// Streams and hashes with field TTLs are not dumped, because their dumps contain clock-dependent timestamps.
@@ -56,7 +57,7 @@ const DIGEST_SCRIPT: &str = "local all = ''
 #[derive(Default)]
 pub(crate) struct Fuzzers {
     /// The key prefixes, each with a hash tag.
-    prefixes: Vec<String>,
+    key_prefixes: Vec<String>,
     fuzzers: Vec<CommandFuzzer>,
 }
 
@@ -89,11 +90,12 @@ impl Fuzzers {
     /// Creates the clients. `places` are the bank workload's key prefixes.
     pub(crate) fn new(
         next_client: &mut u64,
-        prefixes: impl Iterator<Item = String>,
+        key_prefixes: impl Iterator<Item = String>,
         random: &mut Rng,
     ) -> Self {
-        let prefixes: Vec<_> = prefixes.chain(PIPELINE_TAGS.map(str::to_owned)).collect();
-        let slots = prefixes.iter().map(|place| Slot::of_key(place.as_bytes())).collect();
+        let key_prefixes: Vec<_> =
+            key_prefixes.chain(PIPELINE_HASH_TAGS.map(str::to_owned)).collect();
+        let slots = key_prefixes.iter().map(|place| Slot::of_key(place.as_bytes())).collect();
         let numbers = *next_client..*next_client + FUZZER_COUNT;
         *next_client = numbers.end;
         let sampler = |id| {
@@ -110,15 +112,14 @@ impl Fuzzers {
                 idle_until: Time(0),
             }
         };
-        Self { prefixes, fuzzers: numbers.map(sampler).collect() }
+        Self { key_prefixes, fuzzers: numbers.map(sampler).collect() }
     }
 
     pub(crate) fn has_client(&self, number: u64) -> bool {
         self.fuzzers.iter().any(|sampler| sampler.id == number)
     }
 
-    /// Returns a command that is still awaiting its reply, if any.
-    pub(crate) fn outstanding(&self) -> Option<&String> {
+    pub(crate) fn pending_command(&self) -> Option<&String> {
         self.fuzzers.iter().find_map(|it| it.sender.command.as_ref().map(|(command, _)| command))
     }
 
@@ -129,7 +130,7 @@ impl Fuzzers {
                 && sampler.sender.command.is_none()
                 && sampler.idle_until <= world.now()
             {
-                sampler.begin_step(&self.prefixes, PAUSES_PER_ROUND * pause_us, world.now());
+                sampler.begin_step(&self.key_prefixes, INTERVAL_FACTOR * pause_us, world.now());
             }
             sampler.sender.poll(sampler.idle_until, world);
         }
@@ -153,7 +154,7 @@ impl Fuzzers {
 }
 
 impl CommandFuzzer {
-    /// Starts the next step. The sampled command is timed just after the bank's next round, every `period_us`.
+    /// Starts the next fuzzing step. The random command is sent just after the bank workload's next round (`period_us`).
     fn begin_step(&mut self, places: &[String], period_us: u64, now: Time) {
         let round = self.round.take().filter(|round| !round.steps.is_empty());
         let round = round.unwrap_or_else(|| self.random_round(places));
@@ -172,7 +173,7 @@ impl CommandFuzzer {
             format!("{}:{}.{}.{at}:", places[random.usize(..places.len())], self.id, self.rounds)
         });
         // Prefer blocking and multi-key commands: they are rare, and have the most code paths in a gateway.
-        let rows: Vec<_> = generator::commands().filter(|row| !row.keys.is_empty()).collect();
+        let rows: Vec<_> = generator::group_commands().filter(|row| !row.keys.is_empty()).collect();
         let drawn = (0..3).map(|_| Sample::random(rows[random.usize(..rows.len())], &keys, random));
         let sample = drawn.max_by_key(|it| (it.command.has(Flags::BLOCKING), it.key_count > 1));
         let sample = sample.expect("some were drawn");
@@ -190,12 +191,16 @@ impl CommandFuzzer {
         }
         let is_scripted = random.u8(..4) == 0;
         let steps = [
-            (FuzzStep::FillKeys, script(FILL_SCRIPT, keys, &fills)),
+            (FuzzStep::FillKeys, eval_command(FILL_SCRIPT, keys, &fills)),
             (
                 FuzzStep::RunCommand,
-                if is_scripted { script(CALL, keys, &sample.words) } else { sample.words.clone() },
+                if is_scripted {
+                    eval_command(PCALL, keys, &sample.words)
+                } else {
+                    sample.words.clone()
+                },
             ),
-            (FuzzStep::DigestKeys, script(DIGEST_SCRIPT, keys, &[])),
+            (FuzzStep::DigestKeys, eval_command(DIGEST_SCRIPT, keys, &[])),
         ];
         let steps = steps
             .map(|(step, words)| (step, words.join(" "), self.expected_reply(&keys[0], &words)));
@@ -229,7 +234,8 @@ impl FuzzRound {
             return Ok(());
         }
         let has_tip = |tip| self.sample.command.tips.contains(&CommandTip(tip));
-        let tells_times = self.sample.words.iter().any(|word| TIMED.contains(&word.as_str()));
+        let tells_times =
+            self.sample.words.iter().any(|word| CLOCK_DEPENDENT_WORDS.contains(&word.as_str()));
         let is_right = match (step, reply, &expected) {
             (_, Reply::Error(_), _) | (_, _, Reply::Error(_)) => *reply == expected,
             (FuzzStep::RunCommand, ..) if has_tip("nondeterministic_output") || tells_times => true,
@@ -257,7 +263,7 @@ impl FuzzRound {
     }
 }
 
-fn script(source: &str, keys: &[String], args: &[String]) -> Vec<String> {
+fn eval_command(source: &str, keys: &[String], args: &[String]) -> Vec<String> {
     // Use tabs in the source, because the command line is split at spaces.
     [&["EVAL".to_owned(), source.replace(' ', "\t"), keys.len().to_string()], keys, args].concat()
 }

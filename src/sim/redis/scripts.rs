@@ -19,7 +19,7 @@ use crate::probes::Violation;
 use crate::trials::TIME_SLICES_MAX;
 use crate::world::{ClientEvent, World};
 
-const KEYS: [&str; 2] = ["runs{one}", "traces{one}"];
+const SCRIPT_KEYS: [&str; 2] = ["runs{one}", "traces{one}"];
 
 /// A script that is nondeterministic in stock Lua: it stores addresses, table order and random numbers.
 const DETERMINISM_SCRIPT: &str = "
@@ -46,11 +46,10 @@ const MEMORY_HOG_SCRIPT: (&str, &str) = (
 const LOOP_ONE_IN: u8 = 4;
 
 #[derive(Debug)]
-pub(crate) struct Scripts {
+pub(crate) struct ScriptClient {
     id: u64,
     random: Rng,
     sender: RetryingSender,
-    /// The expected reply to the command in flight.
     expected: Expected,
     runs: i64,
     /// The SHA of `DETERMINISM_SCRIPT`, once it is loaded.
@@ -66,15 +65,15 @@ enum Expected {
     Sha,
     Library,
     /// The script's run counter, increased by this amount.
-    Runs(i64),
+    RunCount(i64),
     /// An error with this prefix. The run counter increases unless a limit was exceeded.
     Error(&'static str),
 }
 
-impl Scripts {
+impl ScriptClient {
     pub(crate) fn new(id: u64, random: &mut Rng, world: &mut World) -> Self {
         // Include slot 0, which stores the script registry.
-        world.add_slots([Slot::default(), Slot::of_key(KEYS[0].as_bytes())]);
+        world.track_slots([Slot::default(), Slot::of_key(SCRIPT_KEYS[0].as_bytes())]);
         let Limits { work_max, slice_work, .. } = world.shape.limits;
         let over_limit_script = if work_max == HIGH_WORK_LIMIT {
             Some(MEMORY_HOG_SCRIPT)
@@ -86,7 +85,7 @@ impl Scripts {
             id,
             random: random.fork(),
             sender: RetryingSender::new(id, random.fork()),
-            expected: Expected::Runs(0),
+            expected: Expected::RunCount(0),
             runs: 0,
             sha: None,
             has_function: false,
@@ -99,8 +98,7 @@ impl Scripts {
         self.id
     }
 
-    /// Returns the command that is still awaiting its reply, if any.
-    pub(crate) fn outstanding(&self) -> Option<&String> {
+    pub(crate) fn pending_command(&self) -> Option<&String> {
         self.sender.command.as_ref().map(|(command, _)| command)
     }
 
@@ -108,7 +106,7 @@ impl Scripts {
     pub(crate) fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
         let now = world.now();
         if let Some(pause_us) = pause_us
-            && self.outstanding().is_none()
+            && self.pending_command().is_none()
             && self.idle_until <= now
         {
             let choice = self.random.u8(..10);
@@ -119,7 +117,7 @@ impl Scripts {
     }
 
     /// Starts the final read of the run counter.
-    pub(crate) fn audit(&mut self, now: Time) {
+    pub(crate) fn start_audit(&mut self, now: Time) {
         self.start_command(0, now);
     }
 
@@ -138,7 +136,7 @@ impl Scripts {
                     || error.starts_with("ERR scripts need cluster version") => {}
             (Expected::Sha, Reply::Bulk(sha)) => self.sha = Some(sha.escape_ascii().to_string()),
             (Expected::Library, Reply::Bulk(_)) => self.has_function = true,
-            (Expected::Runs(more), Reply::Integer(runs)) if runs == self.runs + more => {
+            (Expected::RunCount(more), Reply::Integer(runs)) if runs == self.runs + more => {
                 self.runs = runs;
                 ledger.count(if command.starts_with("FCALL") { "function" } else { "script" });
             }
@@ -159,18 +157,20 @@ impl Scripts {
     }
 
     fn start_command(&mut self, choice: u8, now: Time) {
-        let keys = format!("2 {}", KEYS.join(" "));
+        let keys = format!("2 {}", SCRIPT_KEYS.join(" "));
         let failing =
             |(body, error)| (format!("EVAL {} {keys}", script(body)), Expected::Error(error));
         let (command, expected) = match (choice, &self.sha) {
             (0, _) => {
                 let source = single_word("return tonumber(redis.call('get', KEYS[1]) or 0)");
-                (format!("EVAL_RO {source} {keys}"), Expected::Runs(0))
+                (format!("EVAL_RO {source} {keys}"), Expected::RunCount(0))
             }
             (1, _) => failing(self.over_limit_script.take_if(|_| self.runs > 0).unwrap_or(FAILING)),
             (2..5, None) => (format!("SCRIPT LOAD {}", script(DETERMINISM_SCRIPT)), Expected::Sha),
-            (2..5, Some(sha)) => (format!("EVALSHA {sha} {keys}"), Expected::Runs(1)),
-            (5..8, _) if self.has_function => (format!("FCALL curious {keys}"), Expected::Runs(1)),
+            (2..5, Some(sha)) => (format!("EVALSHA {sha} {keys}"), Expected::RunCount(1)),
+            (5..8, _) if self.has_function => {
+                (format!("FCALL curious {keys}"), Expected::RunCount(1))
+            }
             (5..8, _) => {
                 let library = single_word(&format!(
                     "#!lua name=sim\nredis.register_function('curious', function(KEYS) {} end)",
@@ -181,7 +181,7 @@ impl Scripts {
             // Vary the source text, so that gateways keep registering new scripts.
             _ => {
                 let source = script(&format!("{DETERMINISM_SCRIPT} -- {}", self.random.u8(..8)));
-                (format!("EVAL {source} {keys}"), Expected::Runs(1))
+                (format!("EVAL {source} {keys}"), Expected::RunCount(1))
             }
         };
         self.expected = expected;

@@ -21,11 +21,11 @@ pub(super) struct RetryingSender {
     client_number: u64,
     random: Rng,
     /// The connection of the current or last attempt.
-    link: Option<(NodeId, Connection)>,
+    connection: Option<(NodeId, Connection)>,
     sent_eof: bool,
     last_connection: ConnectionId,
     /// The node named by the last `MOVED` error.
-    target: Option<NodeId>,
+    redirect_target: Option<NodeId>,
     session: Option<String>,
     sequence: u64,
     /// The pending command and its start time.
@@ -44,10 +44,10 @@ impl RetryingSender {
         Self {
             client_number,
             random,
-            link: None,
+            connection: None,
             sent_eof: false,
             last_connection: ConnectionId(client_number << LOCAL_ID_BITS),
-            target: None,
+            redirect_target: None,
             session: None,
             sequence: 0,
             command: None,
@@ -74,16 +74,16 @@ impl RetryingSender {
 
     /// Sends the attempt if it is due, and sets the timer for the next attempt or for `rests_until`.
     pub(super) fn poll(&mut self, rests_until: Time, world: &mut World) {
-        // A machine that is switched off for good never resets its connections.
+        // Fail an attempt at a retired node, because a powered-off machine never resets its connections.
         if self
-            .link
+            .connection
             .as_ref()
             .is_some_and(|(node, _)| world.nodes[node].membership == Membership::Retired)
         {
             self.fail_attempt(world);
         }
         if self.due_at.take_if(|due| *due <= world.now()).is_some() {
-            match self.link.as_ref().filter(|(_, it)| !it.pending_replies.is_empty()) {
+            match self.connection.as_ref().filter(|(_, it)| !it.pending_replies.is_empty()) {
                 Some((_, connection)) if connection.is_established && self.random.bool() => {
                     world.close_sending(connection.id);
                     self.sent_eof = true;
@@ -92,7 +92,7 @@ impl RetryingSender {
                 None => self.send_attempt(world),
             }
         }
-        if let Some((node, connection)) = &mut self.link {
+        if let Some((node, connection)) = &mut self.connection {
             connection.flush(*node, world);
         }
         let now = world.now();
@@ -110,7 +110,7 @@ impl RetryingSender {
         ledger: &mut Results,
     ) -> Option<Reply> {
         let (node, connection) =
-            self.link.as_mut().filter(|(_, it)| Some(it.id) == happened.connection())?;
+            self.connection.as_mut().filter(|(_, it)| Some(it.id) == happened.connection())?;
         match happened {
             ClientEvent::Connected { .. } => connection.is_established = true,
             ClientEvent::Received { bytes, .. } => {
@@ -126,14 +126,16 @@ impl RetryingSender {
 
     fn handle_reply(&mut self, reply: Reply, world: &mut World) -> Option<Reply> {
         self.due_at = None;
-        if let Some((_, connection)) = self.link.take_if(|_| std::mem::take(&mut self.sent_eof)) {
+        if let Some((_, connection)) =
+            self.connection.take_if(|_| std::mem::take(&mut self.sent_eof))
+        {
             world.close(connection.id);
         }
         match &reply {
             Reply::Error(error) if is_refusal(error) || error.starts_with("UNCERTAIN") => {
                 self.unanswered_attempts += usize::from(self.without_once && !is_refusal(error));
                 self.fail_attempt(world);
-                self.target =
+                self.redirect_target =
                     error.rsplit(' ').next().and_then(Port::resolve).map(|(node, _)| node);
             }
             Reply::Bulk(session) if self.session.is_none() => {
@@ -147,9 +149,9 @@ impl RetryingSender {
 
     fn send_attempt(&mut self, world: &mut World) {
         let Some((command, _)) = &self.command else { return };
-        let (_, connection) = self.link.get_or_insert_with(|| {
+        let (_, connection) = self.connection.get_or_insert_with(|| {
             let node = self
-                .target
+                .redirect_target
                 .take()
                 .or_else(|| self.random.choice(world.members()))
                 .expect("a cluster has members");
@@ -173,7 +175,7 @@ impl RetryingSender {
 
     /// Closes the connection, and schedules a retry at a random node after a backoff.
     fn fail_attempt(&mut self, world: &mut World) {
-        if let Some((_, connection)) = self.link.take() {
+        if let Some((_, connection)) = self.connection.take() {
             world.close(connection.id);
             if self.without_once && connection.is_established {
                 self.unanswered_attempts += connection.pending_replies.len();

@@ -7,12 +7,12 @@ use sunstar_history::{self as history, Operation};
 use super::{ELECTION_TIMEOUTS_MAX, NEVER, Run};
 use crate::process::Process;
 use crate::verdict::Failure;
-use crate::workload::{find_torn_batch, key_in};
+use crate::workload::{find_torn_batch, key_in_slots};
 
 /// How long clients keep running after the faults have stopped.
 const FAULT_FREE_TIME: Micros = Micros::from_secs(2);
 
-/// The election timeouts without commands within which all replicas must converge.
+/// The number of election timeouts within which all replicas must converge once commands stop.
 const CONVERGENCE_TIMEOUTS: u64 = 60;
 
 /// The additional time for slots to reach their owners, regardless of the number of epochs.
@@ -29,7 +29,7 @@ impl Run<'_, '_> {
             operation_timeout: Micros(2 * bound.0),
             request_timeout: self.plan.shape.election_timeout,
             connect_timeout: self.plan.shape.election_timeout,
-            ..self.plan.options
+            ..self.plan.client_options
         };
         let now = self.world.now();
         let mut probes = Vec::new();
@@ -37,7 +37,9 @@ impl Run<'_, '_> {
             let (owned, served) = (map.owned_slots(group), self.world.served_slots(group));
             // Also write to a slot that has not reached this owner yet, since clients must find its current holder.
             let elsewhere = owned.iter().filter(|&slot| !served.contains(slot)).collect();
-            for key in [&owned, &elsewhere].into_iter().filter_map(|slots| key_in(slots, "probe")) {
+            for key in
+                [&owned, &elsewhere].into_iter().filter_map(|slots| key_in_slots(slots, "probe"))
+            {
                 let number = self.add_client(patience, NEVER);
                 probes.push(number);
                 let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
@@ -45,13 +47,15 @@ impl Run<'_, '_> {
                 self.poll_client(number)?;
             }
         }
-        let waiting =
-            |run: &Self| probes.iter().any(|number| run.clients[number].outstanding().len() > 0);
+        let waiting = |run: &Self| {
+            probes.iter().any(|number| run.clients[number].pending_commands().len() > 0)
+        };
         self.run_while(now + bound, waiting)?;
         // If its gateway died, a whole-keyspace transaction keeps all slots locked until its lease expires.
         self.run_while(now + bound + self.longest_range_lease(), waiting)?;
         for number in probes {
-            let late = self.clients[&number].outstanding().next().map(|begun| format!("{begun:?}"));
+            let late =
+                self.clients[&number].pending_commands().next().map(|begun| format!("{begun:?}"));
             if let Some(late) = late {
                 let detail = format!("{late}\n{}", self.world.describe());
                 return Err(
@@ -79,13 +83,13 @@ impl Run<'_, '_> {
         self.is_load_on = false;
         let until = self.world.now() + self.command_time_max();
         let waiting =
-            |run: &Self| run.clients.values().any(|client| client.outstanding().len() > 0);
+            |run: &Self| run.clients.values().any(|client| client.pending_commands().len() > 0);
         self.run_while(until, waiting)?;
         let numbers: Vec<u64> = self.clients.keys().copied().collect();
         for number in numbers {
             self.end_client(number);
         }
-        self.collections.unblock_pops();
+        self.collection_clients.unblock_pops();
         self.drain_retrying_clients()?;
         self.drain_redis()
     }
@@ -132,7 +136,8 @@ impl Run<'_, '_> {
             .filter(|key| !self.world.is_slot_unreachable(Slot::of_key(key)))
             .map(<[u8]>::to_vec)
             .collect();
-        let options = Options { operation_timeout: Micros::from_secs(60), ..self.plan.options };
+        let options =
+            Options { operation_timeout: Micros::from_secs(60), ..self.plan.client_options };
         let reader = self.add_client(options, NEVER);
         let now = self.world.now();
         for key in keys {
@@ -140,7 +145,7 @@ impl Run<'_, '_> {
         }
         self.poll_client(reader)?;
         let until = now + options.operation_timeout;
-        self.run_while(until, |run| run.clients[&reader].outstanding().len() > 0)?;
+        self.run_while(until, |run| run.clients[&reader].pending_commands().len() > 0)?;
         let unanswered =
             self.records.iter().find(|record| record.client == reader && record.answer().is_none());
         if let Some(record) = unanswered {

@@ -9,19 +9,18 @@ use crate::verdict::Failure;
 
 /// The number of blocked consumers that disconnect, each on its own queue.
 const CONSUMER_COUNT: u32 = 3;
-/// The number of pushes per producer.
-const PUSHES: usize = 3;
+const PUSHES_PER_PRODUCER: usize = 3;
 /// A pause long enough to connect and complete a write.
 const SETTLE_TIME: Micros = Micros::from_millis(50);
 const REPLY_TIMEOUT: Micros = Micros::from_secs(60);
 
 impl Run<'_, '_> {
     pub(super) fn check_half_close(&mut self) -> Result<(), Failure> {
-        if self.plan.gateways.is_none() {
+        if self.plan.gateway_config.is_none() {
             return Ok(());
         }
         let node = self.random.choice(self.world.members()).expect("a cluster has members");
-        self.closers = HalfCloseClients::new(self.next_client, node);
+        self.half_close_clients = HalfCloseClients::new(self.next_client, node);
         self.next_client += 1;
         (0..CONSUMER_COUNT)
             .try_for_each(|worker| self.race_push_with_close(&format!("left{worker}{{one}}")))
@@ -29,17 +28,18 @@ impl Run<'_, '_> {
 
     /// Half-closes a blocked consumer just as jobs are pushed. Each job must reach the consumer or stay in the queue.
     fn race_push_with_close(&mut self, key: &str) -> Result<(), Failure> {
-        let worker = self.closers.start(&[format!("BLPOP {key} 0")], false, &mut self.world);
-        let producer = self.closers.start(&[], false, &mut self.world);
+        let worker =
+            self.half_close_clients.start(&[format!("BLPOP {key} 0")], false, &mut self.world);
+        let producer = self.half_close_clients.start(&[], false, &mut self.world);
         self.run_while(self.world.now() + SETTLE_TIME, |_| true)?;
-        self.closers.send_last(
+        self.half_close_clients.half_close(
             producer,
-            &vec![format!("RPUSH {key} job"); PUSHES],
+            &vec![format!("RPUSH {key} job"); PUSHES_PER_PRODUCER],
             &mut self.world,
         );
-        self.closers.send_last(worker, &[], &mut self.world);
+        self.half_close_clients.half_close(worker, &[], &mut self.world);
         let replies = self.final_replies(producer)?;
-        if replies.len() != PUSHES {
+        if replies.len() != PUSHES_PER_PRODUCER {
             let what = "a client that has closed its sending half lacks replies";
             return Err(self.failure(what, format!("{replies:?}")));
         }
@@ -50,7 +50,8 @@ impl Run<'_, '_> {
         let taken = usize::from(matches!(self.final_replies(worker)?[..], [Reply::Array(_)]));
         let (until, mut held) = (self.world.now() + REPLY_TIMEOUT, 0);
         while taken + held < pushed && self.world.now() < until {
-            let reader = self.closers.start(&[format!("LLEN {key}")], true, &mut self.world);
+            let reader =
+                self.half_close_clients.start(&[format!("LLEN {key}")], true, &mut self.world);
             if let [Reply::Integer(length)] = self.final_replies(reader)?[..] {
                 held = usize::try_from(length).expect("a length");
             }
@@ -65,8 +66,8 @@ impl Run<'_, '_> {
     /// Waits for the node to close a half-closed connection, and returns its replies.
     fn final_replies(&mut self, id: ConnectionId) -> Result<Vec<Reply>, Failure> {
         let until = self.world.now() + REPLY_TIMEOUT;
-        self.run_while(until, |run| run.closers.replies(id).is_none())?;
-        let replies = self.closers.replies(id).map(<[_]>::to_vec);
+        self.run_while(until, |run| run.half_close_clients.replies(id).is_none())?;
+        let replies = self.half_close_clients.replies(id).map(<[_]>::to_vec);
         replies.ok_or_else(|| {
             self.failure("a connection whose input has ended stays open", id.to_string())
         })

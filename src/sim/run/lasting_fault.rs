@@ -1,8 +1,8 @@
-//! The lasting-fault phase, which replaces the random faults in a `Siege` run.
+//! The lasting-fault phase, which replaces the random faults in a `FaultKind` run.
 
 use sunstar_base::{Micros, Slot, Time};
 
-use super::super::lasting_fault::{LastingFaultInjector, Siege, WARM_UP};
+use super::super::lasting_fault::{FaultKind, LastingFaultInjector, WARM_UP_TIME};
 use super::super::probes::{Guarantee, Probe};
 use super::super::verdict::Failure;
 use super::{NEVER, Run};
@@ -15,28 +15,29 @@ const RESTORE_TIMEOUT: Micros = Micros::from_secs(60);
 
 impl Run<'_, '_> {
     /// Runs the clients while slots move and one fault persists.
-    pub(super) fn run_lasting_fault(&mut self, kind: Siege) -> Result<(), Failure> {
+    pub(super) fn run_lasting_fault(&mut self, kind: FaultKind) -> Result<(), Failure> {
         for node in self.world.nodes.values_mut() {
             node.clock.set_wall(Time(0), 0);
         }
-        self.run_until(Time(WARM_UP.0 * 2 / 3))?;
+        self.run_until(Time(WARM_UP_TIME.0 * 2 / 3))?;
         let mut witnesses = Vec::new();
-        if kind == Siege::Memory {
+        if kind == FaultKind::Memory {
             witnesses.push(self.add_probe(Guarantee::ExpiryCleanup, vec![b"litter".to_vec()])?);
         }
-        self.run_until(Time(WARM_UP.0))?;
+        self.run_until(Time(WARM_UP_TIME.0))?;
         let keys: Vec<Vec<u8>> = self.plan.workload.keys().take(8).map(<[u8]>::to_vec).collect();
-        let most = if kind == Siege::Clocks { Guarantee::Ttl } else { Guarantee::Availability };
+        let most = if kind == FaultKind::Clocks { Guarantee::Ttl } else { Guarantee::Availability };
         for promise in [Guarantee::Availability, Guarantee::Ttl, Guarantee::Watch, most, most, most]
         {
             witnesses.push(self.add_probe(promise, keys.clone())?);
         }
         self.plan.workload.clients += witnesses.len();
-        let (slots, until) = (keys.iter().map(|key| Slot::of_key(key)), Time(self.plan.duration.0));
+        let (slots, until) =
+            (keys.iter().map(|key| Slot::of_key(key)), Time(self.plan.fault_time.0));
         self.lasting_fault =
             Some(LastingFaultInjector::new(kind, slots.collect(), until, self.random.fork()));
         self.is_load_on = true;
-        if kind == Siege::Quorum {
+        if kind == FaultKind::Quorum {
             self.restore_voters(until)?;
         }
         self.run_until(until + QUIET_PERIOD)?;
@@ -55,16 +56,16 @@ impl Run<'_, '_> {
             self.end_client(number);
         }
         self.lasting_fault = None;
-        if kind != Siege::Loss {
+        if kind != FaultKind::Loss {
             self.world.end_lasting_fault();
             self.world.heal();
         }
-        self.healed_at = self.world.now();
+        self.faults_stopped_at = self.world.now();
         Ok(())
     }
 
     /// Checks that slots are served and writes succeed during the lasting fault.
-    pub(super) fn check_service(&mut self) -> Result<(), Failure> {
+    pub(super) fn check_availability(&mut self) -> Result<(), Failure> {
         if let Some((slot, giver)) = self.world.long_unserved_slot() {
             let detail = format!("{slot}, frozen by {giver}\n{}", self.world.describe());
             return Err(self.failure("a slot is served by nobody while a fault lasts", detail));
@@ -90,7 +91,7 @@ impl Run<'_, '_> {
 
     fn add_probe(&mut self, promise: Guarantee, keys: Vec<Vec<u8>>) -> Result<u64, Failure> {
         let witness = Probe::new(promise, keys, &self.world, self.random.fork());
-        let number = self.add_client(self.plan.options, NEVER);
+        let number = self.add_client(self.plan.client_options, NEVER);
         self.client(number).probe = Some(witness);
         self.poll_client(number).map(|()| number)
     }

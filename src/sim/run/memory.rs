@@ -10,10 +10,10 @@ use sunstar_client::{Rejection, Reply};
 
 use super::Run;
 use super::trials::{REPLY_TIMEOUT, TAGS};
-use crate::trials::{FILLER_BYTES, Status, filler_key};
+use crate::trials::{FILLER_VALUE_BYTES, Status, filler_key};
 use crate::verdict::Failure;
 
-/// The documented amount by which a node may exceed its memory, in addition to a quarter of that memory.
+/// The fixed part of the documented memory overshoot: a node may exceed its limit by a quarter plus this many bytes.
 const EXCESS_BYTES_MAX: u64 = 8 << 20;
 
 /// The extra bytes allowed per group for sessions and their small replies, which full memory never rejects.
@@ -24,7 +24,6 @@ const RECOVERY_TIMEOUT: Micros = Micros::from_secs(5);
 
 const MEMORY_FULL_ERROR: Status = Status::Rejected(Rejection::MemoryFull);
 
-/// A key and an encoded command for it.
 type KeyedCommand = (String, Vec<u8>);
 
 impl Run<'_, '_> {
@@ -113,7 +112,6 @@ impl Run<'_, '_> {
         })
     }
 
-    /// Returns one hash tag for each group that owns slots.
     fn tag_of_each_group(&self) -> Vec<String> {
         let map = self.world.map();
         let owners = map.groups.iter().map(|it| map.owned_slots(it.id)).filter(|it| !it.is_empty());
@@ -124,9 +122,9 @@ impl Run<'_, '_> {
     }
 }
 
-/// A small transaction that makes large values.
+/// Builds a small transaction that creates large values.
 fn fill_request(tag: &str, numbers: std::ops::Range<usize>) -> KeyedCommand {
-    let last = (FILLER_BYTES - 1).to_string();
+    let last = (FILLER_VALUE_BYTES - 1).to_string();
     let makes = numbers.map(|number| call_of(["SETRANGE", &filler_key(tag, number), &last, "x"]));
     (tag.to_owned(), call_of(["EXEC", "0"].map(Vec::from).into_iter().chain(makes)))
 }

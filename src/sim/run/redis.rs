@@ -4,18 +4,18 @@ use sunstar_base::{Micros, Time};
 use sunstar_history::Operation;
 
 use super::Run;
-use crate::lasting_fault::Siege;
+use crate::lasting_fault::FaultKind;
 use crate::process::Process;
-use crate::redis::{Bank, Checker, CollectionClients, Fuzzers, RedisClient, Scripts};
+use crate::redis::{Bank, CollectionClients, Fuzzers, PipelineChecker, RedisClient, ScriptClient};
 use crate::verdict::Failure;
-use crate::workload::REDIS_LIST;
+use crate::workload::LIST_PREFIX;
 use crate::world::ClientEvent;
 
 /// Long enough for every attempt of every pending request to hit the gateway's timeout in sequence.
 const REPLY_TIMEOUT: Micros = Micros::from_secs(600);
 
 /// The length of the phase in which bank clients run under commit delays, and their mean pause in it.
-const DELAY_PHASE_LENGTH: Micros = Micros::from_secs(40);
+const COMMIT_DELAY_PHASE_LENGTH: Micros = Micros::from_secs(40);
 const DELAY_PHASE_PAUSE_US: u64 = 500_000;
 
 impl Run<'_, '_> {
@@ -35,23 +35,23 @@ impl Run<'_, '_> {
         happened: &ClientEvent,
     ) -> Result<(), Failure> {
         let (world, ledger) = (&mut self.world, &mut self.observations);
-        if self.closers.handle(happened, world, ledger)
+        if self.half_close_clients.handle(happened, world, ledger)
             || self.tester.redis_clients.handle(happened, world, ledger)
         {
             return Ok(());
         }
         let handled = if let Some(client) = self.redis_clients.get_mut(&number) {
             client.handle(happened, world, ledger)
-        } else if let Some(scripts) = self.scripts.as_mut().filter(|it| it.id() == number) {
+        } else if let Some(scripts) = self.script_client.as_mut().filter(|it| it.id() == number) {
             scripts.handle(happened, world, ledger)
         } else if self.bank.has_client(number) {
             self.bank.handle(number, happened, world, ledger)
         } else if self.fuzzers.has_client(number) {
             self.fuzzers.handle(number, happened, world, ledger)
-        } else if self.pipelines.has_client(number) {
-            self.pipelines.handle(number, happened, world, ledger)
+        } else if self.pipeline_checker.has_client(number) {
+            self.pipeline_checker.handle(number, happened, world, ledger)
         } else {
-            self.collections.handle(number, happened, world, ledger)
+            self.collection_clients.handle(number, happened, world, ledger)
         };
         handled.map_err(|(what, detail)| self.failure(what, detail))?;
         // Poll all clients, because one client's reply can start the check of another's cache.
@@ -61,7 +61,7 @@ impl Run<'_, '_> {
 
     /// Waits until every Redis command has a reply or a closed connection.
     pub(super) fn drain_redis(&mut self) -> Result<(), Failure> {
-        let waits = |client: &&RedisClient| client.outstanding() > 0;
+        let waits = |client: &&RedisClient| client.pending_count() > 0;
         let until = self.world.now() + REPLY_TIMEOUT;
         self.run_while(until, |run| run.redis_clients.values().any(|it| waits(&it)))?;
         match self.redis_clients.values().find(waits) {
@@ -77,7 +77,7 @@ impl Run<'_, '_> {
         let before = self.records.len();
         for (number, client) in &mut self.redis_clients {
             for key in
-                self.plan.redis_load.keys().filter(|key| key.starts_with(REDIS_LIST.as_bytes()))
+                self.plan.redis_load.keys().filter(|key| key.starts_with(LIST_PREFIX.as_bytes()))
             {
                 let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
                 client.submit(vec![(key.to_vec(), operation)], self.world.now());
@@ -94,21 +94,23 @@ impl Run<'_, '_> {
 
     /// Adds the collection, script and bank clients. They retry forever, so runs that lose a group omit them.
     pub(super) fn add_retrying_clients(&mut self) {
-        if self.plan.gateways.is_some() && self.limits.siege != Some(Siege::Loss) {
-            self.collections =
+        if self.plan.gateway_config.is_some() && self.limits.siege != Some(FaultKind::Loss) {
+            self.collection_clients =
                 CollectionClients::new(&mut self.next_client, &mut self.random, &mut self.world);
-            self.scripts = Some(Scripts::new(self.next_client, &mut self.random, &mut self.world));
+            self.script_client =
+                Some(ScriptClient::new(self.next_client, &mut self.random, &mut self.world));
             self.next_client += 1;
-            if self.plan.gateways.is_some_and(|gateways| gateways.forward) {
-                self.pipelines =
-                    Checker::new(&mut self.next_client, &mut self.random, &mut self.world);
+            if self.plan.gateway_config.is_some_and(|gateways| gateways.forwards) {
+                self.pipeline_checker =
+                    PipelineChecker::new(&mut self.next_client, &mut self.random, &mut self.world);
                 // With a lasting fault, avoid the other clients' slots: they must stay available, and a stuck
                 // transaction locks them.
-                let tags = self.plan.workload.hot_tags().filter(|_| self.limits.siege.is_none());
+                let tags =
+                    self.plan.workload.hot_hash_tags().filter(|_| self.limits.siege.is_none());
                 self.bank =
                     Bank::new(&mut self.next_client, tags, &mut self.random, &mut self.world);
                 self.fuzzers =
-                    Fuzzers::new(&mut self.next_client, self.bank.prefixes(), &mut self.random);
+                    Fuzzers::new(&mut self.next_client, self.bank.key_prefixes(), &mut self.random);
             }
         }
     }
@@ -130,7 +132,7 @@ impl Run<'_, '_> {
         if !self.bank.is_initialized() || self.world.env.commit_delays.ends_at == Time(0) {
             return Ok(());
         }
-        let end = self.world.now() + DELAY_PHASE_LENGTH;
+        let end = self.world.now() + COMMIT_DELAY_PHASE_LENGTH;
         (self.world.env.commit_delays.ends_at, self.bank_pause_us) =
             (end, Some(DELAY_PHASE_PAUSE_US));
         self.run_until(end)?;
@@ -140,34 +142,35 @@ impl Run<'_, '_> {
     }
 
     pub(super) fn audit_retrying_clients(&mut self) -> Result<(), Failure> {
-        self.collections.audit();
-        self.bank.audit(self.world.now());
-        if let Some(scripts) = &mut self.scripts {
-            scripts.audit(self.world.now());
+        self.collection_clients.audit();
+        self.bank.start_audit(self.world.now());
+        if let Some(scripts) = &mut self.script_client {
+            scripts.start_audit(self.world.now());
         }
         self.drain_retrying_clients()?;
-        self.collections.check().map_err(|(what, detail)| self.failure(what, detail))
+        self.collection_clients.check().map_err(|(what, detail)| self.failure(what, detail))
     }
 
     fn pending_retried_command(&self) -> Option<&String> {
-        let of_scripts = || self.scripts.as_ref()?.outstanding();
-        let across = || self.bank.outstanding().or_else(|| self.pipelines.outstanding());
-        self.collections
-            .outstanding()
+        let of_scripts = || self.script_client.as_ref()?.pending_command();
+        let across =
+            || self.bank.pending_command().or_else(|| self.pipeline_checker.pending_pipeline());
+        self.collection_clients
+            .pending_command()
             .or_else(of_scripts)
             .or_else(across)
-            .or_else(|| self.fuzzers.outstanding())
+            .or_else(|| self.fuzzers.pending_command())
     }
 
     fn poll_redis_clients(&mut self) {
         let habits = self.is_load_on.then_some(&self.plan.redis_load);
-        self.collections.poll(habits.map(|it| it.pause_us / 2), &mut self.world);
-        if let Some(scripts) = &mut self.scripts {
+        self.collection_clients.poll(habits.map(|it| it.pause_us / 2), &mut self.world);
+        if let Some(scripts) = &mut self.script_client {
             scripts.poll(habits.map(|it| it.pause_us), &mut self.world);
         }
         let pause_us = habits.map(|it| it.pause_us).or(self.bank_pause_us);
         let relay_pause_us = pause_us.map(|usual| self.pipeline_pause_us().unwrap_or(usual));
-        self.pipelines.poll(relay_pause_us, &mut self.world);
+        self.pipeline_checker.poll(relay_pause_us, &mut self.world);
         self.bank.poll(pause_us, &mut self.world);
         // Wait for the upgrade, because earlier cluster versions lack some commands and cross-group transactions.
         self.fuzzers.poll(pause_us.filter(|_| self.tester.is_upgraded), &mut self.world);

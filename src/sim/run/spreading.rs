@@ -10,16 +10,15 @@ use super::Run;
 
 const REPORT_INTERVAL: Micros = Micros::from_secs(2);
 
-/// Cores that each node claims to have.
-const CORES: u16 = 8;
+const REPORTED_CORES: u16 = 8;
 
 /// The mean pauses of the pipeline clients while slots are stable, and during migrations, which take milliseconds.
-const PAUSE_US: u64 = 25_000;
-const MOVING_PAUSE_US: u64 = 1_000;
+const STEADY_PAUSE_US: u64 = 25_000;
+const MIGRATION_PAUSE_US: u64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct LoadReporter {
-    report_at: Time,
+    next_report_at: Time,
 }
 
 impl Run<'_, '_> {
@@ -29,14 +28,15 @@ impl Run<'_, '_> {
             // Also use the short pause in the first epoch: the initial slot move would be over before a long pause ends.
             let rests = self.world.env.map.epoch > FIRST_EPOCH
                 && self.world.invariants.migrating_groups().is_empty();
-            if rests { PAUSE_US } else { MOVING_PAUSE_US }
+            if rests { STEADY_PAUSE_US } else { MIGRATION_PAUSE_US }
         })
     }
 
     pub(super) fn report_fake_load(&mut self) {
         let (now, map) = (self.world.now(), self.world.env.map.clone());
-        if map.layout.is_automatic() && self.is_load_on && self.load_reporter.report_at <= now {
-            self.load_reporter.report_at = now + REPORT_INTERVAL;
+        if map.layout.is_automatic() && self.is_load_on && self.load_reporter.next_report_at <= now
+        {
+            self.load_reporter.next_report_at = now + REPORT_INTERVAL;
             self.world.send_reports(|it, _| MasterRequest::Report {
                 node: it.node,
                 load: saturated_load(&map),
@@ -47,8 +47,8 @@ impl Run<'_, '_> {
 
 /// Returns a load in which random single-key commands saturate the core of the first slot owner.
 fn saturated_load(map: &ShardMap) -> NodeLoad {
-    let mut cores = vec![CoreLoad::default(); CORES.into()];
-    let home = ShardMap::home_core(map.owning_groups()[0], CORES);
+    let mut cores = vec![CoreLoad::default(); REPORTED_CORES.into()];
+    let home = ShardMap::home_core(map.owning_groups()[0], REPORTED_CORES);
     cores[usize::from(home.0)] =
         CoreLoad { cpu: 1_000_000, commands: 100_000, samples: 1_000, ..CoreLoad::default() };
     NodeLoad { cores, spare_cpu: u32::MAX, ..NodeLoad::default() }

@@ -15,25 +15,25 @@ use super::{ELECTION_TIMEOUTS_MAX, Run};
 use crate::process::Process;
 use crate::reports;
 use crate::verdict::Failure;
-use crate::volumes::refused_disk;
+use crate::volumes::rejected_disk;
 
 const REPORT_INTERVAL: Micros = Micros::from_secs(1);
 
-const ZONES: u64 = 3;
+const ZONE_COUNT: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct StateReporter {
-    report_at: Time,
+    next_report_at: Time,
 }
 
 impl Run<'_, '_> {
     pub(super) fn drive_supervision(&mut self) {
         let (now, map) = (self.world.now(), self.world.env.map.clone());
         let is_needed = self.is_load_on || !self.world.repairs.no_disk_is_lost();
-        if !self.limits.supervised || !is_needed || now < self.state_reporter.report_at {
+        if !self.limits.supervised || !is_needed || now < self.state_reporter.next_report_at {
             return;
         }
-        self.state_reporter.report_at = now + REPORT_INTERVAL;
+        self.state_reporter.next_report_at = now + REPORT_INTERVAL;
         let answers = self.world.send_reports(|process, now| MasterRequest::State {
             node: process.node,
             state: Box::new(zoned_node_report(process, &map, now)),
@@ -75,7 +75,7 @@ impl Run<'_, '_> {
 
 /// Returns a node's zone. Adjacent nodes share a zone, just as they share groups in the initial map.
 fn zone_of(node: NodeId) -> String {
-    format!("z{}", (node.0 - 1) / 2 % ZONES)
+    format!("z{}", (node.0 - 1) / 2 % ZONE_COUNT)
 }
 
 fn zoned_node_report(process: &Process, map: &ShardMap, now: Time) -> NodeState {
@@ -83,7 +83,7 @@ fn zoned_node_report(process: &Process, map: &ShardMap, now: Time) -> NodeState 
     NodeState {
         zone: zone_of(process.node),
         flags: Overrides { replace_after_s: Some(1), balances: Some(true), ..Overrides::default() },
-        refused: peers.filter(|&node| refused_disk(process, now, node).is_some()).collect(),
+        refused: peers.filter(|&node| rejected_disk(process, now, node).is_some()).collect(),
         ..reports::node_report(process, map, now)
     }
 }

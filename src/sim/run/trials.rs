@@ -25,7 +25,6 @@ const OPEN_ID: usize = usize::MAX;
 /// The time limit for a request to a cluster without faults.
 pub(super) const REPLY_TIMEOUT: Micros = Micros::from_secs(60);
 
-/// Sends the limit tests of a run.
 #[derive(Debug)]
 pub(super) struct LimitTester {
     trials: LimitTrials,
@@ -60,7 +59,7 @@ impl Run<'_, '_> {
     pub(super) fn drive_trials(&mut self) -> Result<(), Failure> {
         self.collect_redis_trials()?;
         let tester = &mut self.tester;
-        let rounds = self.plan.duration.0 / ROUND_INTERVAL.0;
+        let rounds = self.plan.fault_time.0 / ROUND_INTERVAL.0;
         if !self.is_load_on || tester.has_stopped || tester.random.u64(..rounds) >= BATCHES_PER_RUN
         {
             return Ok(());
@@ -71,12 +70,12 @@ impl Run<'_, '_> {
         }
         let LimitTester { trials, retries, random, .. } = &mut self.tester;
         let (is_redis, tag) =
-            (self.plan.gateways.is_some() && random.bool(), TAGS[random.usize(..2)]);
+            (self.plan.gateway_config.is_some() && random.bool(), TAGS[random.usize(..2)]);
         let mut volley = std::mem::take(retries);
         volley.retain(|&number| !is_redis || trials.get(number).redis_commands().len() == 1);
         for _ in 0..random.usize(1..=TRIALS_PER_BATCH_MAX) {
             let number =
-                trials.add(tag, Payload::choose(&self.plan.shape, random), is_redis, random);
+                trials.add(tag, Payload::random(&self.plan.shape, random), is_redis, random);
             volley.push(number);
             retries.extend(trials.get(number).is_retryable().then_some(number));
         }
@@ -93,7 +92,10 @@ impl Run<'_, '_> {
         for (number, told) in client.map(Client::take_trial_outcomes).unwrap_or_default() {
             match (number, told) {
                 (OPEN_ID, Status::Reply(Reply::Bulk(token))) => {
-                    self.tester.trials.token.get_or_insert(token.escape_ascii().to_string());
+                    self.tester
+                        .trials
+                        .session_token
+                        .get_or_insert(token.escape_ascii().to_string());
                 }
                 (OPEN_ID, _) => {}
                 (_, told) => self.record_trial_outcome(number, &told)?,
@@ -102,7 +104,6 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    /// Whether any limit test is still pending.
     pub(super) fn has_pending_trials(&self) -> bool {
         !self.tester.open_batches.is_empty()
             || self.clients.values().any(Client::has_pending_trials)
@@ -140,7 +141,7 @@ impl Run<'_, '_> {
         // Disable chunking: chunks need memory, so a chunked `DEL` could be rejected.
         self.client(client).use_default_chunks();
         for (number, (key, call)) in calls.iter().enumerate() {
-            self.client(client).submit_trial(number, key, call, reads, now);
+            self.client(client).submit_limit_test(number, key, call, reads, now);
         }
         self.poll_client(client)?;
         self.run_while(NEVER, |run| run.clients[&client].has_pending_trials())?;
@@ -168,12 +169,12 @@ impl Run<'_, '_> {
         let clients: Vec<_> = self.clients.iter_mut().filter(takes).collect();
         let Some((&number, client)) = random.choice(clients) else { return Ok(()) };
         let now = self.world.now();
-        if trials.token.is_none() {
-            client.submit_trial(OPEN_ID, TAGS[0], &call_of(["SESSION", "OPEN"]), false, now);
+        if trials.session_token.is_none() {
+            client.submit_limit_test(OPEN_ID, TAGS[0], &call_of(["SESSION", "OPEN"]), false, now);
         }
         for &number in volley {
             let trial = trials.begin_attempt(number);
-            client.submit_trial(number, &trial.key, &trial.native_request(), false, now);
+            client.submit_limit_test(number, &trial.key, &trial.native_request(), false, now);
         }
         self.poll_client(number)
     }

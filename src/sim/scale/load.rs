@@ -15,20 +15,19 @@ use crate::packet::Port;
 use crate::world::{ClientEvent, World};
 
 /// The native client's number. The Redis clients' connections belong to number 0.
-const NATIVE: u64 = 1;
+const NATIVE_ID: u64 = 1;
 
 /// The bytes kept in flight while all keys are being written.
-const FILL_BYTES: usize = 512 << 10;
+const FILL_BYTES_IN_FLIGHT: usize = 512 << 10;
 
 /// The counters that the native client increments and reads, and how many in each round.
-const COUNTERS: u64 = 1_024;
+const COUNTER_COUNT: u64 = 1_024;
 const COMMANDS_PER_ROUND: usize = 4;
 
-/// The number of commands in a Redis client's pipeline.
 const PIPELINE_LENGTH: usize = 4;
 
 pub(super) struct LoadGenerator {
-    native: Client,
+    client: Client,
     records: Records,
     /// The number of `records` already included in a phase's statistics.
     records_counted: usize,
@@ -53,7 +52,7 @@ impl LoadGenerator {
         let mut random = Rng::with_seed(seed);
         let (options, never) = (Options::default(), Time(u64::MAX / 2));
         Self {
-            native: Client::new(NATIVE, &world.addresses(), options, random.fork(), never),
+            client: Client::new(NATIVE_ID, &world.addresses(), options, random.fork(), never),
             records: Records::new(),
             records_counted: 0,
             random,
@@ -78,14 +77,14 @@ impl LoadGenerator {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.native.outstanding().len() == 0
+        self.client.pending_commands().len() == 0
     }
 
     pub(super) fn begin_round(&mut self, world: &mut World) {
         if !self.is_active {
             return;
         }
-        while self.native.outstanding().len() * self.value_bytes < FILL_BYTES
+        while self.client.pending_commands().len() * self.value_bytes < FILL_BYTES_IN_FLIGHT
             && let Some(number) = self.unwritten_keys.next()
         {
             self.put(number, world.now());
@@ -97,8 +96,8 @@ impl LoadGenerator {
         for _ in 0..COMMANDS_PER_ROUND {
             let operation =
                 if self.random.bool() { Operation::Get } else { Operation::Increment { delta: 1 } };
-            self.native.submit(
-                key(self.keys + self.random.u64(..COUNTERS)),
+            self.client.submit(
+                key_name(self.keys + self.random.u64(..COUNTER_COUNT)),
                 operation,
                 world.now(),
             );
@@ -110,16 +109,16 @@ impl LoadGenerator {
     /// Ends the load with a read of every key.
     pub(super) fn read_all(&mut self, world: &mut World) {
         self.is_active = false;
-        for number in 0..self.keys + COUNTERS {
-            self.native.submit(key(number), Operation::Get, world.now());
+        for number in 0..self.keys + COUNTER_COUNT {
+            self.client.submit(key_name(number), Operation::Get, world.now());
         }
         self.poll_native(world);
     }
 
     pub(super) fn handle(&mut self, happened: ClientEvent, world: &mut World) {
         match happened {
-            _ if happened.client() == NATIVE => {
-                self.native.handle(&happened, world.now());
+            _ if happened.client() == NATIVE_ID => {
+                self.client.handle(&happened, world.now());
                 self.poll_native(world);
             }
             ClientEvent::Received { connection, bytes } => {
@@ -153,11 +152,13 @@ impl LoadGenerator {
     fn put(&mut self, number: u64, now: Time) {
         let mut value = self.random.u64(..).to_le_bytes().to_vec();
         value.resize(self.value_bytes, b'x');
-        self.native.submit(key(number), Operation::Put { value }, now);
+        self.client.submit(key_name(number), Operation::Put { value }, now);
     }
 
     fn poll_native(&mut self, world: &mut World) {
-        self.native.serve(None, world, &mut self.records).unwrap_or_else(|it| panic!("{it}"));
+        self.client
+            .run_due_work(None, world, &mut self.records)
+            .unwrap_or_else(|it| panic!("{it}"));
     }
 
     /// Sends a Redis pipeline. All go to the first node, so that its cores end up forwarding to the whole cluster.
@@ -173,6 +174,6 @@ impl LoadGenerator {
     }
 }
 
-fn key(number: u64) -> Vec<u8> {
+fn key_name(number: u64) -> Vec<u8> {
     format!("k{number}").into_bytes()
 }

@@ -4,20 +4,20 @@ use fastrand::Rng;
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_kv::Limits;
 
-use crate::shape::Shape;
+use crate::shape::Spec;
 
 /// The size of one filler value, used to exhaust memory.
-pub(crate) const FILLER_BYTES: usize = 8 << 10;
+pub(crate) const FILLER_VALUE_BYTES: usize = 8 << 10;
 
 /// The size of a value that is created and deleted only to consume work, and the approximate work that costs.
-const CHURN_BYTES: usize = 128 << 10;
+const CHURN_VALUE_BYTES: usize = 128 << 10;
 const WORK_PER_CHURN: u64 = 16 << 10;
 
 /// The most work consumed by creating and deleting values. More would make the request too large for small segments.
 const CHURN_WORK_MAX: u64 = 4_000_000;
 
 /// The block size of a long string value. Tests write only the start of each block, to keep requests small.
-const BLOCK_BYTES: usize = 16 << 10;
+const STRING_BLOCK_BYTES: usize = 16 << 10;
 
 /// The maximum number of time slices that one test request may need. More would dominate a run's time.
 pub(crate) const TIME_SLICES_MAX: u64 = 2_000;
@@ -25,9 +25,8 @@ pub(crate) const TIME_SLICES_MAX: u64 = 2_000;
 /// The cap on the mean instruction count of a work-limit test: longer tests are proportionally rarer.
 const MEAN_WORK_MAX: u64 = 250_000;
 
-/// A Sunstar-specific limit on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Limit {
+pub(super) enum RequestLimit {
     Reply,
     Value,
     Key,
@@ -60,7 +59,7 @@ pub(crate) enum Payload {
     MemoryFiller { first_index: usize, count: usize, is_insert: bool },
 }
 
-impl Limit {
+impl RequestLimit {
     /// Returns the limit that an error message refers to.
     pub(super) fn from_error(error: &str) -> Option<Self> {
         let words = [
@@ -87,7 +86,7 @@ impl Limit {
 }
 
 impl Payload {
-    pub(crate) fn choose(shape: &Shape, random: &mut Rng) -> Self {
+    pub(crate) fn random(shape: &Spec, random: &mut Rng) -> Self {
         let Limits { reply_max, work_max, slice_work, .. } = shape.limits;
         let values = shape.filler_values();
         if values > 0 && random.bool() {
@@ -109,7 +108,7 @@ impl Payload {
             5 | 6 if is_cheap => Self::ScriptLoop { rounds: work },
             7 | 8 => Self::CreateValue { length: bulk },
             9..=12 if values == 0 => Self::LongString {
-                length: VALUE_MAX + random.usize(..200) * BLOCK_BYTES + 2 + step,
+                length: VALUE_MAX + random.usize(..200) * STRING_BLOCK_BYTES + 2 + step,
             },
             _ => Self::LargeReply { length: bulk - array_overhead(bulk) },
         }
@@ -137,14 +136,14 @@ impl Payload {
             }
             Self::Key { length } => vec![format!("DEL {key}{}", "k".repeat(length - key.len()))],
             Self::CreateAndDelete { rounds } => {
-                (0..rounds).flat_map(|_| [make(key, CHURN_BYTES), delete.clone()]).collect()
+                (0..rounds).flat_map(|_| [make(key, CHURN_VALUE_BYTES), delete.clone()]).collect()
             }
             Self::ScriptLoop { rounds } => vec![format!("SPIN {rounds}")],
             Self::MemoryFiller { first_index, count, is_insert } => {
                 let keys = (first_index..first_index + count).map(|number| filler_key(key, number));
-                keys.map(
-                    |key| if is_insert { make(&key, FILLER_BYTES) } else { format!("DEL {key}") },
-                )
+                keys.map(|key| {
+                    if is_insert { make(&key, FILLER_VALUE_BYTES) } else { format!("DEL {key}") }
+                })
                 .collect()
             }
         }
@@ -169,15 +168,15 @@ impl Payload {
 
     /// Whether the request may be rejected for `limit`. Exact work costs are unspecified, so only requests with little
     /// work must succeed.
-    pub(super) fn may_hit_limit(self, limit: Limit, limits: &Limits) -> bool {
+    pub(super) fn may_hit_limit(self, limit: RequestLimit, limits: &Limits) -> bool {
         match (limit, self) {
-            (Limit::Reply, Self::LargeReply { .. } | Self::ConsumeValue { .. })
-            | (Limit::Value, Self::Value { .. })
-            | (Limit::Key, Self::Key { .. }) => self.exceeds_limit(limits),
-            (Limit::Work, Self::ScriptLoop { rounds }) => rounds > limits.work_max / 32,
-            (Limit::Work, Self::CreateAndDelete { rounds }) => rounds > 1,
-            (Limit::Work, Self::Value { .. } | Self::MemoryFiller { .. })
-            | (Limit::Memory | Limit::EarlierOverrun, _) => true,
+            (RequestLimit::Reply, Self::LargeReply { .. } | Self::ConsumeValue { .. })
+            | (RequestLimit::Value, Self::Value { .. })
+            | (RequestLimit::Key, Self::Key { .. }) => self.exceeds_limit(limits),
+            (RequestLimit::Work, Self::ScriptLoop { rounds }) => rounds > limits.work_max / 32,
+            (RequestLimit::Work, Self::CreateAndDelete { rounds }) => rounds > 1,
+            (RequestLimit::Work, Self::Value { .. } | Self::MemoryFiller { .. })
+            | (RequestLimit::Memory | RequestLimit::EarlierOverrun, _) => true,
             _ => false,
         }
     }
@@ -193,7 +192,7 @@ fn bulk_overhead(length: usize) -> usize {
     format!("${length}\r\n\r\n").len()
 }
 
-/// Returns the size of the other replies in a [`Payload::LargeReply`] test.
+/// Returns the bytes of the array header and integer replies around the value in a [`Payload::LargeReply`] test.
 fn array_overhead(length: usize) -> usize {
     format!("*4\r\n:1\r\n:{length}\r\n:1\r\n").len()
 }

@@ -12,7 +12,7 @@
 use super::element::{Element, Kind};
 use crate::tree::{Item, Tree};
 
-/// The bit in a hash field's sort order that marks it as having a deadline. It is above the name's 48-bit hash.
+/// The bit in a hash field's sort key that marks it as having a deadline. It is above the name's 48-bit hash.
 pub(super) const TTL_BIT: u64 = 1 << 48;
 
 pub(super) const DEADLINE_BYTES: usize = 6;
@@ -21,7 +21,7 @@ pub(super) const DEADLINE_BYTES: usize = 6;
 pub(super) const DEADLINE_MAX: u64 = (1 << 48) - 1;
 
 /// The most field deadlines that are searched linearly. An index would double the memory of a small hash.
-pub(super) const UNINDEXED_MAX: usize = 31;
+pub(super) const LINEAR_SCAN_MAX: usize = 31;
 
 /// Returns whether a hash field's stored value ends with an expiry time.
 #[inline]
@@ -34,8 +34,7 @@ pub(super) fn ends_with_deadline(value: &[u8]) -> bool {
     value.last_chunk::<DEADLINE_BYTES>().is_some_and(|deadline| *deadline != [0; DEADLINE_BYTES])
 }
 
-/// Returns `value` followed by the encoded `deadline`.
-pub(super) fn append(value: &[u8], deadline: u64) -> Vec<u8> {
+pub(super) fn append_deadline(value: &[u8], deadline: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(value.len() + DEADLINE_BYTES);
     sunstar_meter::append_with_yields(&mut bytes, value);
     bytes.extend_from_slice(&deadline.min(DEADLINE_MAX).to_le_bytes()[..DEADLINE_BYTES]);

@@ -14,11 +14,11 @@ pub enum Kind {
     SortedSet = 2,
     /// A hash: field names with values.
     Hash = 3,
-    /// Entries in the order of their IDs, after a [`Header`](super::Header).
+    /// A stream: entries in ID order, after a [`Header`](super::Header).
     Stream = 16,
 }
 
-/// A field and its value, a member and its score, a member alone, or a list's value alone.
+/// A collection element: a hash field and value, a sorted set member and score, a set member, or a list value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Element<'a> {
     /// The field, the member or the ID; empty in a list.
@@ -47,7 +47,7 @@ impl<'a> Element<'a> {
     /// The score of a sorted set's element.
     #[inline]
     pub fn score(&self) -> f64 {
-        score::read(self.value)
+        score::decode(self.value)
     }
 
     pub(super) fn score_key(&self) -> Key<'a> {

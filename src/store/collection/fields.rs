@@ -7,7 +7,7 @@ use super::deadlines::{self, DEADLINE_MAX, TTL_BIT};
 use super::element::{Element, Kind};
 use super::large::{Large, tree_key};
 use super::timed::{Field, FieldIter};
-use super::value::{Collection, Storage, metered};
+use super::value::{Collection, Storage, charge_visit};
 use crate::tree::Item;
 
 impl Collection<'_> {
@@ -35,7 +35,7 @@ impl Collection<'_> {
     /// Returns the number of fields that have expired but are not yet removed.
     #[cold]
     pub(super) fn expired_count(&self) -> usize {
-        self.as_expiring_hash().map_or(0, |hash| hash.count_due(self.now_ms))
+        self.as_expiring_hash().map_or(0, |hash| hash.count_expired(self.now_ms))
     }
 
     /// Returns a hash field's value and deadline, unless the field is absent or expired.
@@ -50,7 +50,7 @@ impl Collection<'_> {
     /// All fields of a hash, each with its deadline or 0.
     pub(super) fn fields(&self) -> Option<impl Iterator<Item = (Element<'_>, u64)>> {
         let fields = FieldIter::new(self.as_expiring_hash()?, self.now_ms, 0..self.len());
-        Some(fields.map(|(field, deadline)| (metered(field), deadline)))
+        Some(fields.map(|(field, deadline)| (charge_visit(field), deadline)))
     }
 
     /// Sets a field that expires at `deadline`, or never if that is 0. Returns whether the field is new.
@@ -66,7 +66,7 @@ impl Collection<'_> {
             hash.put(Item { order: lasting, name, value });
         } else {
             hash.remove((lasting, name));
-            let value = &deadlines::append(value, deadline);
+            let value = &deadlines::append_deadline(value, deadline);
             hash.put(Item { order: lasting | TTL_BIT, name, value });
         }
         is_new
@@ -144,7 +144,8 @@ impl Collection<'_> {
             if last.is_some_and(|last| last != place) {
                 return place;
             }
-            last = visit(self.is_unexpired(deadline).then_some(metered(field))).then_some(place);
+            last =
+                visit(self.is_unexpired(deadline).then_some(charge_visit(field))).then_some(place);
         }
     }
 

@@ -3,10 +3,10 @@
 //! Replicas reject commands by these estimates, so they depend only on the content, not on the tree's shape, and never
 //! rise when an element is removed. `tests/system/limits/memory.py` compares them with resident memory.
 
-use super::deadlines::UNINDEXED_MAX;
+use super::deadlines::LINEAR_SCAN_MAX;
 use super::element::Kind;
 use super::large::Large;
-use crate::allocation::{GROWTH_MAX, MemoryCost};
+use crate::allocation::{ESTIMATE_STEP_MAX, MemoryCost};
 use crate::tree::PartialItem;
 
 /// The fixed overhead of a large collection, excluding its trees.
@@ -27,7 +27,6 @@ const LIST_ITEM_BYTES: u64 = 8;
 const HASHED_ITEM_BYTES: u64 = 16;
 const SCORED_ITEM_BYTES: u64 = 12;
 
-/// The size of a row in a hash's deadline index.
 const ROW_BYTES: u64 = 16;
 
 /// The overheads under cluster versions 4 and 5: per collection, per item, per leaf (with its share of the branches),
@@ -47,13 +46,13 @@ impl Large {
         MemoryCost { actual: self.memory_bytes(), legacy: self.legacy_memory_bytes() }
     }
 
-    /// Returns the approximate memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let (size, len) = (self.size() as u64, self.len() as u64);
         // Headers, branches and the allocator's rounding add a sixth to the bytes of items, but little to a very large one.
-        let spare = (size / 6).min(len * GROWTH_MAX);
+        let spare = (size / 6).min(len * ESTIMATE_STEP_MAX);
         // Lists and streams grow at their ends and so fill their leaves, unless only a few items fit in a leaf.
-        let filled = |item_bytes| spare.max((size / 12).min(len * GROWTH_MAX) + len * item_bytes);
+        let filled =
+            |item_bytes| spare.max((size / 12).min(len * ESTIMATE_STEP_MAX) + len * item_bytes);
         let trees = match self.kind {
             Kind::List => tree_memory(size + filled(LIST_ITEM_BYTES)),
             Kind::Stream => tree_memory(size + filled(ENTRY_ITEM_BYTES)),
@@ -64,7 +63,7 @@ impl Large {
             }
         };
         let timed = self.expiring_len();
-        let rows = if timed > UNINDEXED_MAX { tree_memory(timed as u64 * ROW_BYTES) } else { 0 };
+        let rows = if timed > LINEAR_SCAN_MAX { tree_memory(timed as u64 * ROW_BYTES) } else { 0 };
         COLLECTION_OVERHEAD + trees + rows + self.partial_item_bytes()
     }
 
@@ -78,15 +77,14 @@ impl Large {
             (len.div_ceil(21), size / 1_400)
         };
         let leaves = by_items.max(len.min(by_bytes));
-        let spare = (size / 6).min(len * GROWTH_MAX);
+        let spare = (size / 6).min(len * ESTIMATE_STEP_MAX);
         let tree = size + spare + len * LEGACY_ITEM_BYTES + leaves * LEGACY_LEAF_BYTES;
         let timed = self.expiring_len();
         let rows = LEGACY_LEAF_BYTES + timed as u64 * LEGACY_DEADLINE_ROW_BYTES;
-        let rows = if timed > UNINDEXED_MAX { rows } else { 0 };
+        let rows = if timed > LINEAR_SCAN_MAX { rows } else { 0 };
         LEGACY_COLLECTION_BYTES + rows + self.tree_count() * tree + self.partial_item_bytes()
     }
 
-    /// Bytes of memory as cluster versions 1 to 3 count them.
     #[inline]
     pub(crate) fn v3_memory_bytes(&self) -> u64 {
         self.tree_count() * (self.size() as u64 + self.len() as u64 * V3_ITEM_BYTES)
@@ -97,7 +95,6 @@ impl Large {
     }
 }
 
-/// Returns the memory estimate of a tree whose items take `bytes` bytes.
 const fn tree_memory(bytes: u64) -> u64 {
     bytes + LEAF_BYTES + if bytes > SINGLE_LEAF_BYTES_MAX { ROOT_BYTES } else { 0 }
 }
@@ -107,8 +104,8 @@ mod tests {
     use super::*;
     use crate::collection::Collection;
 
-    /// A collection of `len` elements with values of `size` bytes. `rank` says where a list takes each.
-    fn build(
+    /// Builds a collection of `len` elements with `size`-byte values. For a list, `rank` gives each insertion index.
+    fn build_collection(
         kind: Kind,
         (len, size): (usize, usize),
         mut rank: impl FnMut(usize) -> usize,
@@ -144,7 +141,7 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         for kind in KINDS {
             for (len, size) in [(5_000, 0), (5_000, 12), (2_000, 100), (300, 700), (99, 5_000)] {
-                let mut all = build(kind, (len, size), |len| len);
+                let mut all = build_collection(kind, (len, size), |len| len);
                 let full = allocated_percent(&mut all);
                 for rank in (len / 4..len).rev().map(|last| rng.usize(..=last)) {
                     all.remove_range(rank..rank + 1);
@@ -163,9 +160,9 @@ mod tests {
         let ranks: [(&mut dyn FnMut(usize) -> usize, u64); 3] =
             [(&mut |_| 0, 17), (&mut |len| len, 17), (&mut |len| rng.usize(..=len), 20)];
         for (rank, bytes_max) in ranks {
-            let mut list = build(Kind::List, (10_000, 8), rank);
+            let mut list = build_collection(Kind::List, (10_000, 8), rank);
             let (counted, allocated) =
-                (list.cost().actual, list.make_large().items.allocated_bytes());
+                (list.memory_cost().actual, list.make_large().items.allocated_bytes());
             assert!(counted.max(allocated) <= bytes_max * 10_000, "{counted}, {allocated}");
         }
     }
@@ -173,12 +170,12 @@ mod tests {
     #[test]
     fn no_removal_raises_the_memory_estimate() {
         for (kind, size) in KINDS.into_iter().zip([60, 3, 9, 0, 3_000]) {
-            let mut all = build(kind, (600, size), |len| len);
+            let mut all = build_collection(kind, (600, size), |len| len);
             all.make_large();
             while !all.is_empty() {
-                let before = all.cost().actual;
+                let before = all.memory_cost().actual;
                 all.remove_range(0..1);
-                assert!(all.cost().actual < before, "{kind:?} at {}", all.len());
+                assert!(all.memory_cost().actual < before, "{kind:?} at {}", all.len());
             }
         }
     }
@@ -186,7 +183,9 @@ mod tests {
     #[test]
     fn the_legacy_estimate_matches_cluster_version_5() {
         let former = |shape| {
-            KINDS.map(|kind| build(kind, shape, |len| len).make_large().legacy_memory_bytes())
+            KINDS.map(|kind| {
+                build_collection(kind, shape, |len| len).make_large().legacy_memory_bytes()
+            })
         };
         let expected = [
             [23_060, 34_193, 77_078, 71_313, 41_726],

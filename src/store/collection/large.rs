@@ -18,7 +18,7 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
-use super::deadlines::UNINDEXED_MAX;
+use super::deadlines::LINEAR_SCAN_MAX;
 use super::element::{Element, Kind};
 use super::trail::UndoStep;
 use super::{deadlines, score, trail};
@@ -37,8 +37,8 @@ const CHANGE_COST: u64 = 120;
 const HASH_CPU_COST: u64 = 4;
 const BULK_REMOVE_CPU_COST: u64 = 1_000;
 
-/// The element counts for which a range is removed in bulk. Fewer do not justify rebuilding a leaf, and a bulk removal
-/// cannot yield.
+/// The range lengths that are removed in bulk. Shorter ranges do not justify rebuilding a leaf, and longer ones need to
+/// yield, which bulk removal cannot.
 const BULK_REMOVE_LEN_RANGE: Range<usize> = 16..256;
 
 /// The most bytes that a trim may copy to rebuild a collection, unless the kept elements are a small fraction of it.
@@ -53,7 +53,7 @@ const LIST_SORT_KEY_GAP: u64 = 1 << 20;
 pub(crate) struct Large {
     pub(super) kind: Kind,
     pub(super) items: Tree,
-    /// A sorted set's items by score, or a hash's by deadline. A hash with few deadlines may have none here.
+    /// The index of a sorted set by score, or of a hash by field deadline. May be empty if a hash has few deadlines.
     pub(super) index: Tree,
     totals: Totals,
     /// The chunks received so far of an element above 1 MiB that is being transferred.
@@ -81,12 +81,10 @@ impl Clone for ActiveUndoLog {
     }
 }
 
-/// Running totals over all items of a large collection.
 #[derive(Clone, Copy, Default)]
 struct Totals {
     hash: u64,
     size: usize,
-    /// The number of hash fields that have a deadline.
     expiring_fields: usize,
 }
 
@@ -112,7 +110,6 @@ impl Large {
         self.items.single_block_bytes()
     }
 
-    /// How many fields of a hash have deadlines.
     #[inline]
     pub(super) const fn expiring_len(&self) -> usize {
         self.totals.expiring_fields
@@ -124,7 +121,6 @@ impl Large {
         self.totals.hash.wrapping_add(self.partial_item.as_deref().map_or(0, PartialItem::hash))
     }
 
-    /// Recomputes the collection's hash from every element.
     pub(crate) fn recomputed_hash(&self) -> u64 {
         let unfinished = self.partial_item.as_deref().map_or(0, PartialItem::recomputed_hash);
         self.items.items(0..self.len()).map(item_hash).fold(unfinished, u64::wrapping_add)
@@ -145,7 +141,6 @@ impl Large {
         matches!(self.kind, Kind::List | Kind::Stream)
     }
 
-    /// Starts recording this collection's changes in the undo log `trail`.
     pub(crate) fn begin_undo_log(&mut self, trail: Box<UndoLog>) {
         self.undo_log.0 = Some(trail);
     }
@@ -188,7 +183,6 @@ impl Large {
         Search::begin(&self.items, tree_key(self.kind, name))
     }
 
-    /// Starts an incremental search for a sorted set's member in the score index.
     pub(crate) fn search_score_index<'a>(&'a self, member: Item<'a>) -> Option<Search<'a>> {
         Search::begin(&self.index, item_by_score(member).key())
     }
@@ -218,7 +212,7 @@ impl Large {
         let item = new.item;
         self.charge_change_cost(item.size());
         let (before, Self { kind, items, index, totals, undo_log, .. }) = (self.len(), self);
-        items.put_new(new, &mut |old| {
+        items.put_prebuilt(new, &mut |old| {
             if let Some(trail) = &mut undo_log.0 {
                 trail.record_overwrite(old, item);
             }
@@ -236,7 +230,7 @@ impl Large {
             totals.expiring_fields += 1;
             if index.len() > 0 {
                 deadlines::add_to_index(index, item);
-            } else if totals.expiring_fields > UNINDEXED_MAX {
+            } else if totals.expiring_fields > LINEAR_SCAN_MAX {
                 let timed = items.items(items.len() - totals.expiring_fields..items.len());
                 timed.for_each(|item| deadlines::add_to_index(index, item));
             }
@@ -301,7 +295,7 @@ impl Large {
             (before.0.wrapping_add(behind.0), before.1 + behind.1)
         };
         meter::charge(BULK_REMOVE_CPU_COST);
-        self.items.cut(ranks);
+        self.items.remove_range(ranks);
         let costs = [old.memory_cost(), self.memory_cost()];
         if let Some(trail) = &mut self.undo_log.0 {
             trail.record_bulk_removal(old, costs);
@@ -326,7 +320,7 @@ impl Large {
             account_removal(self.kind, item, &mut self.totals, &mut self.index);
             self.charge_change_cost(item.size());
         }
-        self.items.cut(ranks);
+        self.items.remove_range(ranks);
     }
 
     pub(super) fn remove_at(&mut self, mut rank: usize) {
@@ -463,7 +457,7 @@ pub(super) fn item_by_name(kind: Kind, Element { name, value }: Element<'_>) -> 
 }
 
 fn item_by_score(item: Item<'_>) -> Item<'_> {
-    Item { order: score::sort_key(score::read(item.value)), ..item }
+    Item { order: score::sort_key(score::decode(item.value)), ..item }
 }
 
 pub(super) fn item_hash(item: Item<'_>) -> u64 {

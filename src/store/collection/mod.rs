@@ -30,8 +30,8 @@ pub use self::parts::{DiffCursor, Format};
 pub(crate) use self::parts::{PART_BYTES_MAX, encode_string_part, hash_of_string, keyed_hash};
 pub(crate) use self::rdb_parts::{PartSource, write_parts};
 pub use self::stream::{
-    Consumer, ConsumerId, Counters, Delivery, EntryFields, EntryFinder, Group, Header, StreamEntry,
-    Update,
+    Consumer, ConsumerId, Delivery, EntryFields, EntryFinder, Group, Header, LagCounters,
+    StreamEntry, Update,
 };
 pub use self::timed::Field;
 pub(crate) use self::trail::SavedItems;

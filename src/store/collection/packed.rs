@@ -7,13 +7,12 @@ use sunstar_base::decimal;
 
 use super::element::{Element, Kind};
 
-/// The size of the header, which holds the element count.
-pub(super) const HEADER: usize = 2;
-pub(super) const EMPTY: &[u8] = &[0; HEADER];
+pub(super) const HEADER_BYTES: usize = 2;
+pub(super) const EMPTY_COLLECTION: &[u8] = &[0; HEADER_BYTES];
 
-// The limits are Redis' defaults, so that small collections also keep their elements in the same order.
+// The packed encoding's size limits are Redis' defaults, so that small collections order elements as in Redis.
 pub(super) const ELEMENTS_MAX: usize = 512;
-const MEMBERS_MAX: usize = 128;
+const SET_MEMBERS_MAX: usize = 128;
 pub(super) const STRING_BYTES_MAX: usize = 64;
 pub(super) const LIST_BYTES_MAX: usize = 8 << 10;
 
@@ -36,13 +35,13 @@ impl<'a> Iterator for PackedIter<'a> {
 }
 
 #[inline]
-pub(super) fn len(bytes: &[u8]) -> usize {
+pub(super) fn element_count(bytes: &[u8]) -> usize {
     u16::from_le_bytes([bytes[0], bytes[1]]).into()
 }
 
 #[inline]
 pub(super) fn elements(kind: Kind, bytes: &[u8]) -> PackedIter<'_> {
-    PackedIter { kind, rest: &bytes[HEADER..] }
+    PackedIter { kind, rest: &bytes[HEADER_BYTES..] }
 }
 
 /// Replaces the elements in a range of positions.
@@ -53,8 +52,8 @@ pub(super) fn splice(
     new: Option<Element<'_>>,
 ) {
     // The CPU cost charged here also covers the searches that precede a splice.
-    sunstar_meter::charge_bytes(20 + 3 * len(bytes) as u64, bytes.len());
-    let count = len(bytes) - ranks.len() + usize::from(new.is_some());
+    sunstar_meter::charge_bytes(20 + 3 * element_count(bytes) as u64, bytes.len());
+    let count = element_count(bytes) - ranks.len() + usize::from(new.is_some());
     let mut run = elements(kind, bytes);
     let [start, end] = [ranks.start, ranks.len()].map(|skipped| {
         run.by_ref().take(skipped).for_each(drop);
@@ -64,11 +63,11 @@ pub(super) fn splice(
     let mut spliced = Vec::with_capacity(bytes.len() + added);
     spliced.extend_from_slice(&bytes[..start]);
     if let Some(element) = new {
-        push(kind, element, &mut spliced);
+        push_element(kind, element, &mut spliced);
     }
     spliced.extend_from_slice(&bytes[end..]);
     let count = u16::try_from(count).expect("at most ELEMENTS_MAX");
-    spliced[..HEADER].copy_from_slice(&count.to_le_bytes());
+    spliced[..HEADER_BYTES].copy_from_slice(&count.to_le_bytes());
     *bytes = Cow::Owned(spliced);
 }
 
@@ -80,12 +79,12 @@ pub(super) fn can_add(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
         Kind::Stream => return false,
         Kind::Hash => (is_short, ELEMENTS_MAX),
         Kind::Set if is_integer(new) && has_only_integers(bytes) => (true, ELEMENTS_MAX),
-        Kind::Set | Kind::SortedSet => (is_short, MEMBERS_MAX),
+        Kind::Set | Kind::SortedSet => (is_short, SET_MEMBERS_MAX),
     };
-    fits && len(bytes) < count_max
+    fits && element_count(bytes) < count_max
 }
 
-/// Where a new element belongs, if not at the end: sorted sets and sets of integers are kept sorted.
+/// Returns a new element's position in a sorted set or integer set, which stay sorted. `None` means append.
 pub(super) fn insertion_rank(kind: Kind, bytes: &[u8], new: Element<'_>) -> Option<usize> {
     let mut all = elements(kind, bytes);
     match kind {
@@ -106,7 +105,7 @@ fn is_integer(member: Element<'_>) -> bool {
     decimal::read(member.name).is_some()
 }
 
-pub(super) fn push(kind: Kind, element: Element<'_>, out: &mut Vec<u8>) {
+pub(super) fn push_element(kind: Kind, element: Element<'_>, out: &mut Vec<u8>) {
     if kind != Kind::List {
         push_string(element.name, out);
     }
@@ -116,13 +115,13 @@ pub(super) fn push(kind: Kind, element: Element<'_>, out: &mut Vec<u8>) {
 }
 
 /// The marker byte that announces a three-byte length.
-const LONG_TAG: u8 = 255;
+const LONG_LENGTH_TAG: u8 = 255;
 
 fn push_string(string: &[u8], out: &mut Vec<u8>) {
     match u8::try_from(string.len()) {
-        Ok(length) if length < LONG_TAG => out.push(length),
+        Ok(length) if length < LONG_LENGTH_TAG => out.push(length),
         _ => {
-            out.push(LONG_TAG);
+            out.push(LONG_LENGTH_TAG);
             out.extend_from_slice(&string.len().to_le_bytes()[..3]);
         }
     }
@@ -132,7 +131,9 @@ fn push_string(string: &[u8], out: &mut Vec<u8>) {
 #[inline]
 fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = match **bytes {
-        [LONG_TAG, a, b, c, ref rest @ ..] => (u32::from_le_bytes([a, b, c, 0]) as usize, rest),
+        [LONG_LENGTH_TAG, a, b, c, ref rest @ ..] => {
+            (u32::from_le_bytes([a, b, c, 0]) as usize, rest)
+        }
         [length, ref rest @ ..] => (length.into(), rest),
         [] => return None,
     };

@@ -17,8 +17,8 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StringPart};
 use crate::tree::{Chunk, Item, ItemHeader, Leaf, PartialItem};
 
-const PUT: u8 = 1;
-const REMOVE: u8 = 2;
+const PUT_ITEM: u8 = 1;
+const REMOVE_ITEM: u8 = 2;
 const PUT_CHUNK: u8 = 3;
 const REMOVE_CHUNK: u8 = 4;
 const PUT_EXPIRING: u8 = 5;
@@ -62,9 +62,9 @@ pub struct DiffCursor {
 /// Identifies the element above 1 MiB that a diff is currently writing in chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChunkSource {
-    /// The new version's most recently compared item, which is being added.
+    /// The chunks belong to the item being added: the last one that the diff compared in the new collection.
     NewVersion,
-    /// The old version's most recently compared item, which is being removed.
+    /// The chunks belong to the item being removed: the last one that the diff compared in the old collection.
     OldVersion,
     /// The new version's partially received item, which is written last.
     PartialItem,
@@ -78,10 +78,10 @@ enum Change<'a> {
 }
 
 impl Format {
-    /// The mask of the record flags that encode the value's form.
-    pub(crate) const FLAGS: u8 = 0b111_1100;
+    /// The mask of the flag bits that identify the value format in a snapshot or transfer record.
+    pub(crate) const FLAGS_MASK: u8 = 0b111_1100;
 
-    /// Returns this form's bits in a record's flags.
+    /// Returns the flag bits that identify this value format in a snapshot or transfer record.
     pub const fn flags(self) -> u8 {
         match self {
             Self::String => 0,
@@ -103,18 +103,18 @@ impl Format {
         match self {
             Self::String | Self::Packed(_) => false,
             Self::FirstPart(kind) | Self::NextPart(kind) => {
-                changes(kind, value).any(|change| matches!(change, Change::Chunk(_)))
+                decode_changes(kind, value).any(|change| matches!(change, Change::Chunk(_)))
             }
             Self::FirstStringPart | Self::NextStringPart => true,
         }
     }
 
-    /// Whether the value has a stream's groups, its count of removed entries, or fields with deadlines.
+    /// Returns whether the value has consumer groups, a stream's removed-entry count, or hash field deadlines.
     pub(crate) fn needs_version_5(self, value: &[u8]) -> bool {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return false };
         match kind {
             Kind::Hash => has_deadlines(value),
-            Kind::Stream => changes(kind, value).any(
+            Kind::Stream => decode_changes(kind, value).any(
                 |it| matches!(it, Change::Put(item) if stream::needs_consumer_groups(item.into())),
             ),
             _ => false,
@@ -124,16 +124,16 @@ impl Format {
     /// Returns whether the value has packed stream entries, or other stream records new in cluster version 6.
     pub(crate) fn needs_version_6(self, value: &[u8]) -> bool {
         matches!(self, Self::FirstPart(Kind::Stream) | Self::NextPart(Kind::Stream))
-            && changes(Kind::Stream, value).any(|change| match change {
+            && decode_changes(Kind::Stream, value).any(|change| match change {
                 Change::Put(item) => stream::needs_version_6(item.into()),
                 Change::Remove(item) => stream::is_packed(item.name),
-                Change::Chunk(chunk) => chunk.header.sizes[0] < size_of::<StreamId>(),
+                Change::Chunk(chunk) => chunk.header.name_value_lens[0] < size_of::<StreamId>(),
             })
     }
 
-    /// Validates an untrusted value and returns its form, or `None` if it is malformed.
+    /// Validates an untrusted value and returns its format, or `None` if it is malformed.
     pub fn validate(flags: u8, mut value: &[u8]) -> Option<Self> {
-        let kind = match flags & Self::FLAGS {
+        let kind = match flags & Self::FLAGS_MASK {
             0x60 | 0x70 => Kind::Stream,
             0x64 => return StringPart::read(value).map(|_| Self::FirstStringPart),
             0x74 => return StringPart::read(value).map(|_| Self::NextStringPart),
@@ -141,7 +141,7 @@ impl Format {
             _ => Kind::PACKABLE[usize::from(flags >> 2 & 3)],
         };
         let form = match flags & 0x30 {
-            0 => return (flags & Self::FLAGS == 0).then_some(Self::String),
+            0 => return (flags & Self::FLAGS_MASK == 0).then_some(Self::String),
             0x10 => return is_valid_packed(kind, value).then_some(Self::Packed(kind)),
             0x20 => Self::FirstPart(kind),
             _ => Self::NextPart(kind),
@@ -161,8 +161,8 @@ impl Format {
             }
             Self::FirstPart(kind) => keyed_hash(key, kind, sum_of_hashes(kind, value)),
             Self::NextPart(kind) => sum_of_hashes(kind, value).wrapping_mul(key | 1),
-            Self::FirstStringPart => hash_of_string(key, StringPart::trusted(value).hash()),
-            Self::NextStringPart => StringPart::trusted(value).hash().wrapping_mul(key | 1),
+            Self::FirstStringPart => hash_of_string(key, StringPart::parse_trusted(value).hash()),
+            Self::NextStringPart => StringPart::parse_trusted(value).hash().wrapping_mul(key | 1),
         }
     }
 
@@ -170,7 +170,7 @@ impl Format {
     pub fn only_adds(self, value: &[u8]) -> bool {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return true };
         !value.is_empty()
-            && changes(kind, value).all(|change| match change {
+            && decode_changes(kind, value).all(|change| match change {
                 Change::Put(_) => true,
                 Change::Remove(_) => false,
                 Change::Chunk(chunk) => chunk.header.is_put,
@@ -201,7 +201,7 @@ pub(crate) fn encode_string_part(
     // Resend a string that has shrunk from scratch, so that the receiver frees the old blocks incrementally.
     let earlier = earlier.filter(|it| it.len() <= string.len());
     let is_first = earlier.is_none() && at == DiffCursor::default();
-    let (part, next) = string.part(earlier, at.new_rank, about_bytes.min(PART_TARGET_BYTES));
+    let (part, next) = string.encode_part(earlier, at.new_rank, about_bytes.min(PART_TARGET_BYTES));
     let form = if is_first { Format::FirstStringPart } else { Format::NextStringPart };
     (form, part, next.map(|new_rank| DiffCursor { new_rank, ..at }))
 }
@@ -209,7 +209,7 @@ pub(crate) fn encode_string_part(
 impl Large {
     /// Applies an encoded part that [`Format::validate`] has accepted.
     pub(crate) fn apply_part(&mut self, part: &[u8]) {
-        for change in changes(self.kind, part) {
+        for change in decode_changes(self.kind, part) {
             match change {
                 Change::Put(item) => self.put(item),
                 Change::Remove(item) => _ = self.remove(item.key()),
@@ -219,14 +219,16 @@ impl Large {
     }
 
     fn apply_chunk(&mut self, chunk: Chunk<'_>) {
-        let Some((outline, bytes, hash)) = assemble(&mut self.partial_item, chunk) else { return };
-        let ItemHeader { is_put, sort_key, sizes } = outline;
-        let (name, value) = bytes.split_at(sizes[0]);
-        let item = item_of(self.kind, sort_key, Element { name, value });
+        let Some((outline, bytes, hash)) = assemble_item(&mut self.partial_item, chunk) else {
+            return;
+        };
+        let ItemHeader { is_put, sort_key, name_value_lens } = outline;
+        let (name, value) = bytes.split_at(name_value_lens[0]);
+        let item = to_item(self.kind, sort_key, Element { name, value });
         if !is_put {
             self.remove(item.key());
-        } else if item.order == sort_key && is_valid(self.kind, item) {
-            self.put_prebuilt_leaf(&Leaf::from_bytes(sort_key, sizes[0], bytes), hash);
+        } else if item.order == sort_key && is_valid_item(self.kind, item) {
+            self.put_prebuilt_leaf(&Leaf::from_bytes(sort_key, name_value_lens[0], bytes), hash);
         }
     }
 
@@ -320,12 +322,12 @@ impl Large {
                 (_, Some(item)) if item.needs_chunking() => {
                     at.pending_chunks = Some((ChunkSource::NewVersion, 0))
                 }
-                (_, Some(item)) => push_change(self.kind, PUT, item, part),
+                (_, Some(item)) => push_change(self.kind, PUT_ITEM, item, part),
                 (Some(item), None) if without_value(item).needs_chunking() => {
                     at.pending_chunks = Some((ChunkSource::OldVersion, 0));
                 }
                 (Some(item), None) if !is_planted(PlantedBug::RoundMissesElements) => {
-                    push_change(self.kind, REMOVE, without_value(item), part);
+                    push_change(self.kind, REMOVE_ITEM, without_value(item), part);
                 }
                 _ => {}
             }
@@ -334,7 +336,7 @@ impl Large {
 }
 
 /// Adds a chunk to the partial item `held`. Returns the item's header, bytes and hash once it is complete.
-fn assemble(
+fn assemble_item(
     held: &mut Option<Box<PartialItem>>,
     chunk: Chunk<'_>,
 ) -> Option<(ItemHeader, Vec<u8>, u64)> {
@@ -362,22 +364,23 @@ impl PartReader {
         mut visit: impl FnMut(&[Item<'_>]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut run = Vec::new();
-        for change in changes(self.kind, part) {
+        for change in decode_changes(self.kind, part) {
             let whole = match change {
                 Change::Put(item) => {
                     run.push(item);
                     None
                 }
                 Change::Remove(_) => None,
-                Change::Chunk(chunk) => assemble(&mut self.partial_item, chunk),
+                Change::Chunk(chunk) => assemble_item(&mut self.partial_item, chunk),
             };
-            let Some((ItemHeader { is_put: true, sort_key: order, sizes }, bytes, _)) = whole
+            let Some((ItemHeader { is_put: true, sort_key: order, name_value_lens }, bytes, _)) =
+                whole
             else {
                 continue;
             };
-            let (name, value) = bytes.split_at(sizes[0]);
+            let (name, value) = bytes.split_at(name_value_lens[0]);
             let item = Item { order, name, value };
-            if is_valid(self.kind, item) {
+            if is_valid_item(self.kind, item) {
                 visit(&std::mem::take(&mut run))?;
                 visit(&[item])?;
             }
@@ -389,7 +392,7 @@ impl PartReader {
 /// Returns whether an encoded part of a hash has a field with a deadline, without hashing the names.
 fn has_deadlines(mut part: &[u8]) -> bool {
     while let [change, rest @ ..] = part {
-        if matches!(*change, PUT | REMOVE) {
+        if matches!(*change, PUT_ITEM | REMOVE_ITEM) {
             let mut run = PackedIter { kind: Kind::Hash, rest };
             part = if run.next().is_some() { run.rest } else { &[] };
             continue;
@@ -403,7 +406,7 @@ fn has_deadlines(mut part: &[u8]) -> bool {
 }
 
 fn sum_of_hashes(kind: Kind, part: &[u8]) -> u64 {
-    let hashes = changes(kind, part).map(|change| match change {
+    let hashes = decode_changes(kind, part).map(|change| match change {
         Change::Put(item) | Change::Remove(item) => item_hash(item),
         Change::Chunk(chunk) => chunk.hash(),
     });
@@ -418,19 +421,19 @@ const fn without_value(item: Item<'_>) -> Item<'_> {
 fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
     let is_packed = kind == Kind::Stream && stream::is_packed(item.name);
     out.push(match change {
-        PUT if is_packed => PUT_PACKED,
+        PUT_ITEM if is_packed => PUT_PACKED,
         _ if is_packed => REMOVE_PACKED,
         _ if !has_deadline(kind, item.order) => change,
-        PUT => PUT_EXPIRING,
+        PUT_ITEM => PUT_EXPIRING,
         _ => REMOVE_EXPIRING,
     });
     if kind == Kind::List || is_packed {
         out.extend_from_slice(&item.order.to_le_bytes());
     }
-    packed::push(kind, item.into(), out);
+    packed::push_element(kind, item.into(), out);
 }
 
-fn changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = Change<'_>> {
+fn decode_changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = Change<'_>> {
     std::iter::from_fn(move || take_change(kind, &mut part))
 }
 
@@ -445,20 +448,20 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
     }
     let is_packed = matches!(change, PUT_PACKED | REMOVE_PACKED);
     let (change, label) = match (change, kind) {
-        (PUT_PACKED, Kind::Stream) => (PUT, reader.u64().ok()?),
-        (REMOVE_PACKED, Kind::Stream) => (REMOVE, reader.u64().ok()?),
-        (PUT_EXPIRING, Kind::Hash) => (PUT, TTL_BIT),
-        (REMOVE_EXPIRING, Kind::Hash) => (REMOVE, TTL_BIT),
+        (PUT_PACKED, Kind::Stream) => (PUT_ITEM, reader.u64().ok()?),
+        (REMOVE_PACKED, Kind::Stream) => (REMOVE_ITEM, reader.u64().ok()?),
+        (PUT_EXPIRING, Kind::Hash) => (PUT_ITEM, TTL_BIT),
+        (REMOVE_EXPIRING, Kind::Hash) => (REMOVE_ITEM, TTL_BIT),
         (_, Kind::List) => (change, reader.u64().ok()?),
         _ => (change, 0),
     };
     let mut run = PackedIter { kind, rest: reader.0 };
-    let item = Some(item_of(kind, label, run.next()?)).filter(|item| !item.needs_chunking())?;
+    let item = Some(to_item(kind, label, run.next()?)).filter(|item| !item.needs_chunking())?;
     *part = run.rest;
     match change {
         _ if kind == Kind::Stream && is_packed != stream::is_packed(item.name) => None,
-        PUT if is_valid(kind, item) => Some(Change::Put(item)),
-        REMOVE if matches!(kind, Kind::Stream | Kind::Hash) || is_valid(kind, item) => {
+        PUT_ITEM if is_valid_item(kind, item) => Some(Change::Put(item)),
+        REMOVE_ITEM if matches!(kind, Kind::Stream | Kind::Hash) || is_valid_item(kind, item) => {
             Some(Change::Remove(item))
         }
         _ => None,
@@ -466,7 +469,7 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
 }
 
 /// Builds a tree item. `label` is the sort key of a list element or packed stream entry, or a hash field's deadline bit.
-fn item_of(kind: Kind, label: u64, element @ Element { name, value }: Element<'_>) -> Item<'_> {
+fn to_item(kind: Kind, label: u64, element @ Element { name, value }: Element<'_>) -> Item<'_> {
     let order = match kind {
         Kind::List => label,
         Kind::Stream if stream::is_packed(name) => label,
@@ -476,12 +479,12 @@ fn item_of(kind: Kind, label: u64, element @ Element { name, value }: Element<'_
     Item { order, name, value }
 }
 
-fn is_valid(kind: Kind, item: Item<'_>) -> bool {
+fn is_valid_item(kind: Kind, item: Item<'_>) -> bool {
     match kind {
         Kind::List => item.name.is_empty(),
         Kind::Set => item.value.is_empty(),
         Kind::SortedSet => score::is_valid(item.value),
         Kind::Hash => item.order < TTL_BIT || deadlines::ends_with_deadline(item.value),
-        Kind::Stream => stream::is_valid(item),
+        Kind::Stream => stream::is_valid_item(item),
     }
 }

@@ -18,7 +18,7 @@ pub(crate) type PartSource<'a> =
     &'a dyn Fn(&mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()>;
 
 /// Writes a collection, adding `ahead_ms` to field deadlines to get Unix times. Returns whether it is a stream with
-/// entries that [`rdb::Element::depends_on_version`] flags.
+/// entries that [`rdb::Element::has_versioned_encoding`] flags.
 pub(crate) fn write_parts(
     writer: &mut Writer<impl Write>,
     key: &[u8],
@@ -66,7 +66,7 @@ fn write_stream(
     let (mut outline, mut is_disputed) = (CollectionSummary::new(rdb::Type::Stream), false);
     read_entries(&rest, parts, &mut |run| {
         outline.add(run.iter().copied());
-        is_disputed |= run.iter().any(rdb::Element::depends_on_version);
+        is_disputed |= run.iter().any(rdb::Element::has_versioned_encoding);
         Ok(())
     })?;
     outline.set_last_id(rest.header().last_id);

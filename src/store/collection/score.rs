@@ -1,4 +1,4 @@
-//! Scores as they are stored and as they are sorted.
+//! The storage encoding and the sort keys of sorted set scores.
 
 const SIGN_BIT: u64 = 1 << 63;
 
@@ -17,12 +17,12 @@ impl EncodedScore {
 }
 
 #[inline]
-pub(super) fn read(value: &[u8]) -> f64 {
+pub(super) fn decode(value: &[u8]) -> f64 {
     f64::from_bits(value.iter().rfold(0, |bits, &byte| bits >> 8 | u64::from(byte) << 56))
 }
 
 pub(super) fn is_valid(value: &[u8]) -> bool {
-    value.len() <= 8 && !read(value).is_nan() && EncodedScore::new(read(value)).bytes() == value
+    value.len() <= 8 && !decode(value).is_nan() && EncodedScore::new(decode(value)).bytes() == value
 }
 
 /// Converts a score to an integer with the same sort order.

@@ -1,4 +1,4 @@
-//! How much of a large collection a later clone of it still shares.
+//! Estimates how much memory a large collection still shares with a modified clone.
 
 use super::large::Large;
 use crate::tree::Item;

@@ -37,7 +37,7 @@ fn a_list_holds_what_a_vector_would() {
         let (mut earlier, mut copy) = (Large::new(Kind::List), Large::new(Kind::List));
         for step in 0..12_000_usize {
             let (len, grows) = (model.len(), step % 6_000 < 4_500);
-            // Repeated insertions at one rank exhaust the gaps between the list's order labels.
+            // Repeated insertions at one rank exhaust the gaps between the list's sort keys.
             let rank = [0, len, len / 2, len.min(40), rng.usize(..=len)][rng.usize(..5)];
             if step % 6_000 == 5_000 {
                 list.keep_range(len / 4..len / 2);
@@ -87,7 +87,7 @@ fn a_sorted_set_holds_what_a_map_would() {
                     "seed {seed}"
                 );
                 assert_eq!(
-                    set.count_below(score.into()),
+                    set.count_below_score(score.into()),
                     sorted.iter().filter(|it| it.0 < score).count()
                 );
                 apply_diff(&mut copy, Some(&earlier), &to_large_collection(&set));
@@ -153,7 +153,11 @@ fn a_hash_with_deadlines_matches_a_map_of_unexpired_fields() {
             if step % 100 == 8 {
                 apply_diff(&mut copy, Some(&earlier), &to_large_collection(&hash));
                 (earlier, now_ms) = (to_large_collection(&hash), now_ms + 1);
-                assert_eq!(copy.count_due(now_ms), earlier.count_due(now_ms), "seed {seed}");
+                assert_eq!(
+                    copy.count_expired(now_ms),
+                    earlier.count_expired(now_ms),
+                    "seed {seed}"
+                );
                 hash = hash.hide_expired_at(now_ms);
                 model.retain(|_, (_, deadline)| *deadline == 0 || *deadline > now_ms);
                 check_fields(&hash, &model);

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use super::deadlines::{DEADLINE_MAX, TTL_BIT, UNINDEXED_MAX, split_deadline};
+use super::deadlines::{DEADLINE_MAX, LINEAR_SCAN_MAX, TTL_BIT, split_deadline};
 use super::element::{Element, Kind};
 use super::large::{Large, tree_key};
-use crate::tree::{Item, Items};
+use crate::tree::{Item, ItemIter};
 
 /// A field's value and lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Field<'a> {
 /// An iterator over a range of a hash's unexpired fields, with their deadlines.
 pub(super) enum FieldIter<'a> {
     /// No field has expired, so the tree is iterated directly.
-    All(Items<'a>),
+    All(ItemIter<'a>),
     /// Skips expired fields: yields the persistent fields first, then the rest in deadline order.
     Live { hash: &'a Large, expired: usize, ranks: Range<usize> },
 }
@@ -46,8 +46,7 @@ impl Large {
         self.len() - self.expiring_len()
     }
 
-    /// Returns the number of hash fields that have expired by `now_ms`.
-    pub(crate) fn count_due(&self, now_ms: u64) -> usize {
+    pub(crate) fn count_expired(&self, now_ms: u64) -> usize {
         if now_ms >= DEADLINE_MAX {
             return self.expiring_len();
         }
@@ -67,7 +66,7 @@ impl Large {
 
     /// Returns the latest field deadline at or before `now_ms`, and the earliest one after it.
     pub(crate) fn deadlines_around(&self, now_ms: u64) -> [Option<u64>; 2] {
-        let due = self.count_due(now_ms);
+        let due = self.count_expired(now_ms);
         [due.checked_sub(1).and_then(|rank| self.deadline_at(rank)), self.deadline_at(due)]
     }
 
@@ -100,7 +99,7 @@ impl Large {
     /// Finds the `rank`th deadline and its field's position by scanning. Ties sort as on replicas that have a deadline
     /// index.
     fn nth_deadline_by_scan(&self, rank: usize) -> (u64, usize) {
-        let mut rows = [(0, 0); UNINDEXED_MAX];
+        let mut rows = [(0, 0); LINEAR_SCAN_MAX];
         rows.iter_mut().zip(self.scan_deadlines()).for_each(|(place, row)| *place = row);
         *rows[..self.expiring_len()].select_nth_unstable(rank).1
     }
@@ -108,7 +107,7 @@ impl Large {
 
 impl<'a> FieldIter<'a> {
     pub(super) fn new(hash: &'a Large, now_ms: u64, ranks: Range<usize>) -> Self {
-        match hash.count_due(now_ms) {
+        match hash.count_expired(now_ms) {
             0 => Self::All(hash.items.items(ranks)),
             expired => Self::Live {
                 hash,
@@ -148,17 +147,18 @@ impl DoubleEndedIterator for FieldIter<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::deadlines::append;
+    use super::super::deadlines::append_deadline;
     use super::*;
 
     #[test]
     fn colliding_fields_sort_equally_with_and_without_an_index() {
-        for others in [0, UNINDEXED_MAX as u64] {
+        for others in [0, LINEAR_SCAN_MAX as u64] {
             let mut hash = Large::new(Kind::Hash);
-            let (orders, value) = ((0..others).map(|it| TTL_BIT | (9 + it)), &append(b"", 99));
+            let (orders, value) =
+                ((0..others).map(|it| TTL_BIT | (9 + it)), &append_deadline(b"", 99));
             orders.clone().for_each(|order| hash.put(Item { order, name: b"z", value }));
             for (name, deadline) in [(b"a", 7), (b"b", 9), (b"c", 7), (b"d", 7)] {
-                hash.put(Item { order: TTL_BIT | 5, name, value: &append(b"", deadline) });
+                hash.put(Item { order: TTL_BIT | 5, name, value: &append_deadline(b"", deadline) });
             }
             orders.for_each(|order| assert!(hash.remove((order, b"z"))));
             assert_eq!(hash.index.len() > 0, others > 0);
@@ -166,9 +166,9 @@ mod tests {
                 let name = |rank| hash.items.at(hash.rank_by_deadline(rank)).name[0];
                 (0..hash.len()).map(name).collect()
             };
-            assert_eq!((names(&hash), hash.count_due(7)), (b"acdb".to_vec(), 3));
+            assert_eq!((names(&hash), hash.count_expired(7)), (b"acdb".to_vec(), 3));
             hash.remove((TTL_BIT | 5, b"a"));
-            assert_eq!((names(&hash), hash.count_due(7)), (b"cdb".to_vec(), 2));
+            assert_eq!((names(&hash), hash.count_expired(7)), (b"cdb".to_vec(), 2));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A collection as commands read and change it, whether it is small or large.
+//! The interface through which commands read and modify a collection, whether it is packed or a tree.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -10,12 +10,12 @@ use super::large::{self, LOOKUP_CPU_COST, Large, LargeRef};
 use super::timed::FieldIter;
 use super::{digits, packed, score};
 use crate::allocation::MemoryCost;
-use crate::tree::{Items, Key};
+use crate::tree::{ItemIter, Key};
 
 /// The metered cost, in instructions, of advancing to the next element.
 const VISIT_CPU_COST: u64 = 4;
 
-/// A collection, borrowed from its key until it is changed.
+/// A hash, list, set, sorted set or stream. It borrows the stored value until it is modified.
 #[derive(Clone)]
 pub struct Collection<'a> {
     pub(super) kind: Kind,
@@ -34,7 +34,7 @@ pub(crate) enum Storage<'a> {
 
 enum Elements<'a> {
     Packed(std::vec::IntoIter<Element<'a>>),
-    Large(Items<'a>),
+    Large(ItemIter<'a>),
     ExpiringFields(FieldIter<'a>),
 }
 
@@ -43,7 +43,7 @@ impl<'a> Collection<'a> {
     /// Creates an empty collection without allocating.
     #[inline]
     pub const fn new(kind: Kind) -> Self {
-        Self::with_storage(kind, Storage::Packed(Cow::Borrowed(packed::EMPTY)))
+        Self::with_storage(kind, Storage::Packed(Cow::Borrowed(packed::EMPTY_COLLECTION)))
     }
 
     #[inline]
@@ -51,11 +51,13 @@ impl<'a> Collection<'a> {
         Self { kind, storage, is_changed: false, now_ms: 0 }
     }
 
-    /// Creates a small collection from its stored, packed bytes.
     #[inline]
     pub(crate) fn from_packed(kind: Kind, bytes: &'a [u8]) -> Self {
-        let bytes =
-            if digits::is_compressed(bytes) { digits::expand(bytes).into() } else { bytes.into() };
+        let bytes = if digits::is_compressed(bytes) {
+            digits::decompress(bytes).into()
+        } else {
+            bytes.into()
+        };
         Self::with_storage(kind, Storage::Packed(bytes))
     }
 
@@ -97,7 +99,7 @@ impl<'a> Collection<'a> {
     #[inline]
     pub fn len(&self) -> usize {
         match &self.storage {
-            Storage::Packed(bytes) => packed::len(bytes),
+            Storage::Packed(bytes) => packed::element_count(bytes),
             Storage::Large(large) if self.now_ms == 0 => large.len(),
             Storage::Large(large) => large.len() - self.expired_count(),
         }
@@ -118,7 +120,7 @@ impl<'a> Collection<'a> {
     }
 
     /// Returns the approximate memory use.
-    pub fn cost(&self) -> MemoryCost {
+    pub fn memory_cost(&self) -> MemoryCost {
         match &self.storage {
             Storage::Packed(bytes) => MemoryCost::uniform(bytes.len() as u64),
             Storage::Large(large) => large.memory_cost(),
@@ -149,7 +151,7 @@ impl<'a> Collection<'a> {
         self.charge_lookup_cost(&[]);
         match &self.storage {
             Storage::Packed(bytes) => {
-                let mut found = Vec::with_capacity(ranks.len().min(packed::len(bytes)));
+                let mut found = Vec::with_capacity(ranks.len().min(packed::element_count(bytes)));
                 found.extend(packed::elements(self.kind, bytes).take(ranks.end).skip(ranks.start));
                 Elements::Packed(found.into_iter())
             }
@@ -204,16 +206,16 @@ impl<'a> Collection<'a> {
 
     /// The score of a sorted set's member.
     pub fn score(&self, member: &[u8]) -> Option<f64> {
-        self.get(member).map(score::read)
+        self.get(member).map(score::decode)
     }
 
     /// How many members of a sorted set have a lower score.
-    pub fn count_below(&self, score: f64) -> usize {
+    pub fn count_below_score(&self, score: f64) -> usize {
         self.rank(score, &[])
     }
 
     /// Returns the number of sorted set members with a score of at most `score`.
-    pub fn count_up_to(&self, score: f64) -> usize {
+    pub fn count_up_to_score(&self, score: f64) -> usize {
         self.rank_of((score::sort_key(score) + 1, &[]))
     }
 
@@ -251,7 +253,7 @@ impl<'a> Collection<'a> {
             if last.is_some_and(|last| last != item.order) {
                 return item.order;
             }
-            last = visit(Some(metered(item.into()))).then_some(item.order);
+            last = visit(Some(charge_visit(item.into()))).then_some(item.order);
         }
         0
     }
@@ -260,7 +262,7 @@ impl<'a> Collection<'a> {
     #[inline]
     pub(super) fn charge_lookup_cost(&self, name: &[u8]) {
         let work = match &self.storage {
-            Storage::Packed(bytes) => VISIT_CPU_COST + packed::len(bytes) as u64,
+            Storage::Packed(bytes) => VISIT_CPU_COST + packed::element_count(bytes) as u64,
             Storage::Large(_) => LOOKUP_CPU_COST,
         };
         meter::charge_bytes(work, name.len());
@@ -286,7 +288,8 @@ impl Collection<'_> {
                 packed::splice(kind, bytes, rank..rank + 1, None);
             }
             if packed::can_add(kind, bytes, new) {
-                let rank = packed::insertion_rank(kind, bytes, new).unwrap_or(packed::len(bytes));
+                let rank = packed::insertion_rank(kind, bytes, new)
+                    .unwrap_or(packed::element_count(bytes));
                 packed::splice(kind, bytes, rank..rank, Some(new));
                 return old.is_none();
             }
@@ -313,7 +316,7 @@ impl Collection<'_> {
         }
         let was_there = match &mut self.storage {
             Storage::Packed(bytes) => {
-                meter::charge(VISIT_CPU_COST + packed::len(bytes) as u64);
+                meter::charge(VISIT_CPU_COST + packed::element_count(bytes) as u64);
                 let rank = packed::elements(self.kind, bytes).position(|it| it.name == name);
                 rank.inspect(|&rank| self.remove_range(rank..rank + 1)).is_some()
             }
@@ -389,7 +392,7 @@ impl<'a> Iterator for Elements<'a> {
             Self::Large(items) => items.next().map(Element::from),
             Self::ExpiringFields(fields) => fields.next().map(|(field, _)| field),
         }
-        .map(metered)
+        .map(charge_visit)
     }
 }
 
@@ -401,12 +404,12 @@ impl DoubleEndedIterator for Elements<'_> {
             Self::Large(items) => items.next_back().map(Element::from),
             Self::ExpiringFields(fields) => fields.next_back().map(|(field, _)| field),
         }
-        .map(metered)
+        .map(charge_visit)
     }
 }
 
 #[inline]
-pub(super) fn metered(element: Element<'_>) -> Element<'_> {
+pub(super) fn charge_visit(element: Element<'_>) -> Element<'_> {
     meter::charge_bytes(VISIT_CPU_COST, element.name.len() + element.value.len());
     element
 }

@@ -26,7 +26,6 @@ impl KeyChangeLog {
         self.entries.len()
     }
 
-    /// Records that the value of `key` has changed.
     pub(crate) fn add_key(&mut self, key: &[u8]) {
         if self.entries.first() == Some(&Change::Any) {
             return;

@@ -41,10 +41,10 @@ pub enum Event {
 /// A keyspace event's class, as a letter of `notify-keyspace-events`, and its name.
 pub type EventType = (u8, &'static str);
 
-/// A key was removed.
-pub const DEL: EventType = (b'g', "del");
-/// A key was created.
-pub const NEW: EventType = (b'n', "new");
+/// The keyspace event for a removed key.
+pub const DEL_EVENT: EventType = (b'g', "del");
+/// The keyspace event for a newly created key.
+pub const NEW_KEY_EVENT: EventType = (b'n', "new");
 
 /// One change of a key.
 pub struct KeyChange {
@@ -64,24 +64,23 @@ pub struct EventRecorder {
     /// Whether messages are recorded.
     is_enabled: bool,
     /// A bit mask of the recorded event classes, indexed by the ASCII code of each class letter.
-    classes: u128,
+    class_mask: u128,
     /// The key changes made by the current command, if they are being collected.
     pub(crate) key_changes: Option<Vec<KeyChange>>,
     /// The database and key of each removed stream that clients may be blocked on. Recorded even when disabled.
     pub(crate) removed_streams: BTreeSet<(u8, Vec<u8>)>,
     events: Vec<Event>,
     /// The memory estimate of the recorded events, including dropped ones.
-    bytes: usize,
-    /// The size of the queued long messages, which `bytes` excludes.
-    long_bytes: usize,
+    memory_bytes: usize,
+    /// The size of the queued long messages, which `memory_bytes` excludes.
+    long_message_bytes: usize,
 }
 
-/// A position in the event queue to roll back to.
 #[derive(Clone, Copy)]
 pub(crate) struct EventSavepoint {
-    events: usize,
-    bytes: usize,
-    long_bytes: usize,
+    event_count: usize,
+    memory_bytes: usize,
+    long_message_bytes: usize,
 }
 
 impl EventRecorder {
@@ -89,13 +88,13 @@ impl EventRecorder {
     /// the class letter. `None` disables recording.
     #[inline]
     pub fn set_classes(&mut self, classes: Option<u128>) {
-        (self.is_enabled, self.classes) = (classes.is_some(), classes.unwrap_or(0));
+        (self.is_enabled, self.class_mask) = (classes.is_some(), classes.unwrap_or(0));
     }
 
     /// Removes and returns the recorded events, in order.
     #[inline]
     pub fn take_events(&mut self) -> Vec<Event> {
-        (self.bytes, self.long_bytes) = (0, 0);
+        (self.memory_bytes, self.long_message_bytes) = (0, 0);
         std::mem::take(&mut self.events)
     }
 
@@ -114,14 +113,18 @@ impl EventRecorder {
     }
 
     #[inline]
-    pub(crate) const fn mark(&self) -> EventSavepoint {
-        EventSavepoint { events: self.events.len(), bytes: self.bytes, long_bytes: self.long_bytes }
+    pub(crate) const fn savepoint(&self) -> EventSavepoint {
+        EventSavepoint {
+            event_count: self.events.len(),
+            memory_bytes: self.memory_bytes,
+            long_message_bytes: self.long_message_bytes,
+        }
     }
 
     /// Discards the events recorded since `mark`.
     pub(crate) fn truncate(&mut self, mark: EventSavepoint) {
-        self.events.truncate(mark.events);
-        (self.bytes, self.long_bytes) = (mark.bytes, mark.long_bytes);
+        self.events.truncate(mark.event_count);
+        (self.memory_bytes, self.long_message_bytes) = (mark.memory_bytes, mark.long_message_bytes);
     }
 
     /// Appends the recorded events to `events`. They still count towards the limit until `take_events` is called.
@@ -133,12 +136,12 @@ impl EventRecorder {
     /// Whether any class of keyspace events is recorded.
     #[inline]
     pub const fn records_key_events(&self) -> bool {
-        self.classes != 0
+        self.class_mask != 0
     }
 
     /// Records a keyspace event, if its class is wanted.
     pub fn add_key_event(&mut self, (class, name): EventType, database: u8, key: &[u8]) {
-        if self.classes >> class & 1 == 1 && self.try_reserve(key.len()) {
+        if self.class_mask >> class & 1 == 1 && self.try_reserve(key.len()) {
             self.events.push(Event::Key { name, database, key: key.to_vec() });
         }
     }
@@ -149,9 +152,9 @@ impl EventRecorder {
             return;
         }
         let is_apart =
-            message.len() > VALUE_MAX && self.long_bytes + message.len() <= LONG_VALUE_MAX;
+            message.len() > VALUE_MAX && self.long_message_bytes + message.len() <= LONG_VALUE_MAX;
         let apart = if is_apart { message.len() } else { 0 };
-        self.long_bytes += apart;
+        self.long_message_bytes += apart;
         if self.try_reserve(channel.len() + message.len() - apart) {
             self.events.push(Event::Message {
                 is_sharded,
@@ -162,10 +165,10 @@ impl EventRecorder {
     }
 
     fn try_reserve(&mut self, size: usize) -> bool {
-        self.bytes += size + EVENT_OVERHEAD;
-        if self.bytes > QUEUE_BYTES_MAX && self.events.last() != Some(&Event::Lost) {
+        self.memory_bytes += size + EVENT_OVERHEAD;
+        if self.memory_bytes > QUEUE_BYTES_MAX && self.events.last() != Some(&Event::Lost) {
             self.events.push(Event::Lost);
         }
-        self.bytes <= QUEUE_BYTES_MAX
+        self.memory_bytes <= QUEUE_BYTES_MAX
     }
 }

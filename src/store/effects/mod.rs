@@ -6,4 +6,4 @@ mod events;
 
 pub use self::changes::KeyChangeLog;
 pub(crate) use self::events::EventSavepoint;
-pub use self::events::{DEL, Event, EventRecorder, EventType, KeyChange, NEW};
+pub use self::events::{DEL_EVENT, Event, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT};

@@ -17,15 +17,15 @@ const POSITION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 /// Hashes `bytes` with `seed`.
 #[inline]
 pub fn of_bytes(seed: u64, bytes: &[u8]) -> u64 {
-    let mut state = fold(seed ^ LENGTH_MIX, bytes.len() as u64 ^ WORD_MIX);
+    let mut state = fold_mul(seed ^ LENGTH_MIX, bytes.len() as u64 ^ WORD_MIX);
     let (words, tail) = bytes.as_chunks();
     for &word in words {
-        state = fold(state ^ u64::from_le_bytes(word), WORD_MIX);
+        state = fold_mul(state ^ u64::from_le_bytes(word), WORD_MIX);
     }
     if !tail.is_empty() {
-        state = fold(state ^ load_partial_word(tail), WORD_MIX);
+        state = fold_mul(state ^ load_partial_word(tail), WORD_MIX);
     }
-    fold(state ^ FINISH_MIX, LENGTH_MIX)
+    fold_mul(state ^ FINISH_MIX, LENGTH_MIX)
 }
 
 /// Hashes `words` with `seed`.
@@ -33,11 +33,12 @@ pub fn of_bytes(seed: u64, bytes: &[u8]) -> u64 {
 /// Only the XOR of `seed` and the first word counts. So one of the two must be a constant or a hash: two counters cancel.
 #[inline]
 pub fn of_words(seed: u64, words: &[u64]) -> u64 {
-    let state = words.iter().fold(seed ^ LENGTH_MIX, |state, &word| fold(state ^ word, WORD_MIX));
-    fold(state ^ FINISH_MIX, LENGTH_MIX)
+    let state =
+        words.iter().fold(seed ^ LENGTH_MIX, |state, &word| fold_mul(state ^ word, WORD_MIX));
+    fold_mul(state ^ FINISH_MIX, LENGTH_MIX)
 }
 
-/// The hash of two numbers of which neither is random. Before cluster version 7, pairs with the same XOR collide.
+/// Hashes two non-random numbers, such as counters. Before cluster version 7, pairs with the same XOR collide.
 #[inline]
 pub fn of_counters(rules: Rules, [first, second]: [u64; 2]) -> u64 {
     if rules.hashes_counters_apart() {
@@ -62,13 +63,13 @@ pub(crate) fn of_value_suffix(key: u64, value: &[u8], position: usize) -> u64 {
     let first = position / 8;
     let (words, tail) = value[first * 8..].as_chunks();
     let mut place = key.wrapping_add((first as u64).wrapping_mul(POSITION_STEP));
-    let mut sum = fold(key ^ FINISH_MIX, value.len() as u64 ^ LENGTH_MIX);
+    let mut sum = fold_mul(key ^ FINISH_MIX, value.len() as u64 ^ LENGTH_MIX);
     for &word in words {
-        sum = sum.wrapping_add(fold(place ^ u64::from_le_bytes(word), WORD_MIX));
+        sum = sum.wrapping_add(fold_mul(place ^ u64::from_le_bytes(word), WORD_MIX));
         place = place.wrapping_add(POSITION_STEP);
     }
     if !tail.is_empty() {
-        sum = sum.wrapping_add(fold(place ^ load_partial_word(tail), WORD_MIX));
+        sum = sum.wrapping_add(fold_mul(place ^ load_partial_word(tail), WORD_MIX));
     }
     sum
 }
@@ -81,14 +82,14 @@ pub(crate) fn of_value_range(key: u64, value: &[u8], start: usize, end: usize) -
         let mut word_bytes = [0; 8];
         word_bytes[..bytes.len()].copy_from_slice(bytes);
         let place = key.wrapping_add((word as u64).wrapping_mul(POSITION_STEP));
-        fold(place ^ u64::from_le_bytes(word_bytes), WORD_MIX)
+        fold_mul(place ^ u64::from_le_bytes(word_bytes), WORD_MIX)
     });
     words.fold(0, u64::wrapping_add)
 }
 
 /// Hashes `bytes` at offset `position` (a multiple of 8) of a long string. Zero words add nothing, so gaps can be skipped.
 pub(crate) fn of_sparse(position: usize, bytes: &[u8]) -> u64 {
-    let hash = |place: u64, word: u64| if word == 0 { 0 } else { fold(place ^ word, WORD_MIX) };
+    let hash = |place: u64, word: u64| if word == 0 { 0 } else { fold_mul(place ^ word, WORD_MIX) };
     let (words, tail) = bytes.as_chunks();
     let (mut sum, mut place) =
         (0_u64, (position as u64 / 8).wrapping_mul(POSITION_STEP).wrapping_add(FINISH_MIX));
@@ -107,8 +108,12 @@ pub(crate) const fn of_length(length: usize) -> u64 {
 /// Hashes a key's version and expiry, if it has one. `key` is the hash of the key's name.
 #[inline]
 pub(crate) fn of_meta(key: u64, version: u64, expiry: u64) -> u64 {
-    let hash = fold(key ^ VERSION_MIX, version ^ WORD_MIX);
-    if expiry == 0 { hash } else { hash.wrapping_add(fold(key ^ EXPIRY_MIX, expiry ^ WORD_MIX)) }
+    let hash = fold_mul(key ^ VERSION_MIX, version ^ WORD_MIX);
+    if expiry == 0 {
+        hash
+    } else {
+        hash.wrapping_add(fold_mul(key ^ EXPIRY_MIX, expiry ^ WORD_MIX))
+    }
 }
 
 /// One to eight bytes as a little-endian word, by overlapping reads. Copying them into a word would call `memcpy`, and
@@ -124,7 +129,7 @@ fn load_partial_word(bytes: &[u8]) -> u64 {
 }
 
 #[inline]
-fn fold(a: u64, b: u64) -> u64 {
+fn fold_mul(a: u64, b: u64) -> u64 {
     let (low, high) = a.carrying_mul(b, 0);
     low ^ high
 }

@@ -23,7 +23,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If too few bytes are left.
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], UnexpectedEnd> {
+    pub fn take_array<const N: usize>(&mut self) -> Result<[u8; N], UnexpectedEnd> {
         let (taken, rest) = self.0.split_first_chunk().ok_or(UnexpectedEnd)?;
         self.0 = rest;
         Ok(*taken)
@@ -35,6 +35,6 @@ impl<'a> Reader<'a> {
     /// If too few bytes are left.
     #[inline]
     pub fn u64(&mut self) -> Result<u64, UnexpectedEnd> {
-        self.array().map(u64::from_le_bytes)
+        self.take_array().map(u64::from_le_bytes)
     }
 }

@@ -2,7 +2,6 @@
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
-/// The number of slots whose values are allocated together.
 const SLOTS_PER_BLOCK: usize = 64;
 
 /// One value per slot. Unwritten slots have the default value.

@@ -27,9 +27,9 @@ pub(crate) type DatabaseSizes = [DatabaseSize; DATABASES as usize];
 #[derive(Clone, Default)]
 pub(crate) struct Databases {
     /// The database sizes of each slot. Stored database 0 is not counted, which keeps the common case free.
-    pub(crate) sizes: BTreeMap<Slot, DatabaseSizes>,
+    pub(crate) sizes_by_slot: BTreeMap<Slot, DatabaseSizes>,
     /// The number of slots that have a `SWAPDB` mapping.
-    pub(crate) swapped: u64,
+    pub(crate) swapped_slots: u64,
 }
 
 impl DatabaseMap {
@@ -60,21 +60,21 @@ impl Databases {
         }
         let [old, new] = expiries.map(|it| (u64::from(it.is_some()), u64::from(it > Some(0))));
         if name == DB_MAP {
-            self.swapped = self.swapped + new.0 - old.0;
+            self.swapped_slots = self.swapped_slots + new.0 - old.0;
         } else if !name.is_record && old != new {
-            let size = &mut self.sizes.entry(slot).or_default()[usize::from(name.database)];
+            let size = &mut self.sizes_by_slot.entry(slot).or_default()[usize::from(name.database)];
             *size = (size.0 + new.0 - old.0, size.1 + new.1 - old.1);
         }
     }
 
     pub(crate) fn clear(&mut self, slot: Slot, table: &Table) -> Option<Box<DatabaseSizes>> {
-        self.swapped -= u64::from(table.get(DB_MAP).is_some());
-        self.sizes.remove(&slot).map(Box::new)
+        self.swapped_slots -= u64::from(table.get(DB_MAP).is_some());
+        self.sizes_by_slot.remove(&slot).map(Box::new)
     }
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, slot: Slot, table: &Table, sizes: Option<Box<DatabaseSizes>>) {
-        self.swapped += u64::from(table.get(DB_MAP).is_some());
-        self.sizes.extend(sizes.map(|sizes| (slot, *sizes)));
+        self.swapped_slots += u64::from(table.get(DB_MAP).is_some());
+        self.sizes_by_slot.extend(sizes.map(|sizes| (slot, *sizes)));
     }
 }

@@ -11,27 +11,23 @@ use sunstar_base::Slot;
 use super::by_slot::BySlot;
 use super::offsets::ClockOffsets;
 
-/// A summary of one slot's deadlines.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SlotExpiries {
     /// The earliest deadline of the slot's entries and hash fields, on the slot's clock. Zero if there is none.
     earliest: u64,
-    /// The number of user keys in the slot that have an expiry.
     keys: u64,
 }
 
-/// The deadlines of all slots.
 #[derive(Default)]
 pub(crate) struct Expiries {
     slots: BySlot<SlotExpiries>,
     /// The first deadline of each slot that has one, in the group's log time.
     first_deadlines: BTreeSet<(u64, Slot)>,
     /// The minimum of `first_deadlines`, cached because every command checks it.
-    earliest: Option<u64>,
+    earliest_deadline: Option<u64>,
     /// The offset of each slot's clock from log time. Unlike the other fields, this is replicated state.
     clock_offsets: ClockOffsets,
-    /// The number of user keys with an expiry, across all slots.
-    count: u64,
+    key_count: u64,
     /// Whether indexing is disabled, for scratch tables that are dropped before any expired key is freed.
     is_disabled: bool,
 }
@@ -63,7 +59,7 @@ impl Expiries {
     /// Updates the counts when a user key gains or loses an expiry.
     pub(crate) fn update_key_count(&mut self, slot: Slot, expires: bool) {
         if !self.is_disabled {
-            for count in [&mut self.slots.get_mut(slot).keys, &mut self.count] {
+            for count in [&mut self.slots.get_mut(slot).keys, &mut self.key_count] {
                 *count = if expires { *count + 1 } else { *count - 1 };
             }
         }
@@ -74,7 +70,7 @@ impl Expiries {
         let cleared = self.slots.get(slot);
         if cleared.earliest != 0 {
             self.set_first_deadline(slot, 0);
-            self.count -= mem::take(&mut self.slots.get_mut(slot).keys);
+            self.key_count -= mem::take(&mut self.slots.get_mut(slot).keys);
         }
         cleared
     }
@@ -85,11 +81,11 @@ impl Expiries {
         if earliest != 0 {
             self.set_first_deadline(slot, earliest);
             self.slots.get_mut(slot).keys = keys;
-            self.count += keys;
+            self.key_count += keys;
         }
     }
 
-    /// How far the time of each slot is ahead of the group's.
+    /// Returns the offset of each slot's clock from the group's log time.
     #[inline]
     pub(crate) const fn clock_offsets(&self) -> &ClockOffsets {
         &self.clock_offsets
@@ -110,7 +106,7 @@ impl Expiries {
     /// Whether some slot has a deadline up to this log time.
     #[inline]
     pub(crate) fn is_any_due(&self, now_ms: u64) -> bool {
-        self.earliest.is_some_and(|earliest| earliest <= now_ms)
+        self.earliest_deadline.is_some_and(|earliest| earliest <= now_ms)
     }
 
     #[inline]
@@ -118,10 +114,9 @@ impl Expiries {
         self.slots.get(slot).earliest != 0
     }
 
-    /// How many keys have an expiry.
     #[inline]
-    pub(crate) const fn count(&self) -> u64 {
-        self.count
+    pub(crate) const fn key_count(&self) -> u64 {
+        self.key_count
     }
 
     pub(crate) fn count_in_slot(&self, slot: Slot) -> u64 {
@@ -142,7 +137,7 @@ impl Expiries {
         if new != 0 {
             self.first_deadlines.insert((self.clock_offsets.log_time(slot, new), slot));
         }
-        self.earliest = self.first_deadlines.first().map(|&(time, _)| time);
+        self.earliest_deadline = self.first_deadlines.first().map(|&(time, _)| time);
     }
 }
 
@@ -182,7 +177,7 @@ mod tests {
             let firsts: BTreeSet<_> = slots.into_iter().filter_map(first).collect();
             assert!(expiries.first_deadlines().eq(firsts.iter().copied()), "step {step}");
             assert_eq!(expiries.is_any_due(3), firsts.first().is_some_and(|it| it.0 <= 3));
-            assert_eq!(expiries.count(), model.values().filter(|it| **it != 0).count() as u64);
+            assert_eq!(expiries.key_count(), model.values().filter(|it| **it != 0).count() as u64);
         }
     }
 }

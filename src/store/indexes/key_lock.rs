@@ -5,8 +5,8 @@ use sunstar_base::{SLOT_COUNT, Slot};
 use crate::table::Location;
 
 const SLOT_SHIFT: u32 = 48;
-const EXCLUSIVE: u64 = 1;
-const HASH_BITS: u64 = (1 << SLOT_SHIFT) - 1 - EXCLUSIVE;
+const EXCLUSIVE_BIT: u64 = 1;
+const HASH_BITS: u64 = (1 << SLOT_SHIFT) - 1 - EXCLUSIVE_BIT;
 
 /// Whether a lock is a read lock or a write lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,14 +68,14 @@ impl KeyLock {
     /// Returns whether the lock also blocks readers.
     #[inline]
     pub const fn is_exclusive(self) -> bool {
-        self.0 & EXCLUSIVE != 0
+        self.0 & EXCLUSIVE_BIT != 0
     }
 
     /// Returns this lock upgraded to exclusive mode.
     #[inline]
     #[must_use]
     pub const fn exclusive(self) -> Self {
-        Self(self.0 | EXCLUSIVE)
+        Self(self.0 | EXCLUSIVE_BIT)
     }
 
     /// Returns a part of this lock that conflicts with the sorted locks in `others`, if any.
@@ -85,19 +85,19 @@ impl KeyLock {
             let rest = &others[others.partition_point(|it| it.0 < first)..];
             rest.iter().take_while(|it| it.0 <= last).find(excludes)
         };
-        let narrowed = |other: &Self| Self(other.0 & !EXCLUSIVE | self.0 & EXCLUSIVE);
+        let narrowed = |other: &Self| Self(other.0 & !EXCLUSIVE_BIT | self.0 & EXCLUSIVE_BIT);
         if self.slot().is_none() {
             return others.iter().find(excludes).map(narrowed);
         }
         if others.last().filter(excludes).is_some_and(|it| it.slot().is_none()) {
             return Some(self);
         }
-        let slot = self.0 & !(HASH_BITS | EXCLUSIVE);
+        let slot = self.0 & !(HASH_BITS | EXCLUSIVE_BIT);
         if self.covers_whole_slot() {
-            return between(slot, slot | HASH_BITS | EXCLUSIVE).map(narrowed);
+            return between(slot, slot | HASH_BITS | EXCLUSIVE_BIT).map(narrowed);
         }
-        let of_key = between(self.0 & !EXCLUSIVE, self.0 | EXCLUSIVE);
-        of_key.or_else(|| between(slot, slot | EXCLUSIVE)).map(|_| self)
+        let of_key = between(self.0 & !EXCLUSIVE_BIT, self.0 | EXCLUSIVE_BIT);
+        of_key.or_else(|| between(slot, slot | EXCLUSIVE_BIT)).map(|_| self)
     }
 
     /// Returns whether one of the sorted locks in `others` covers all keys of this lock, in any mode.
@@ -108,7 +108,7 @@ impl KeyLock {
     /// Sorts and deduplicates `list`. If it is too long, escalates it to slot locks, and then to a lock on all slots.
     pub fn normalize(list: &mut Vec<Self>) {
         let all = Self::of_all_slots(LockMode::Shared).0;
-        for (kept, added) in [(u64::MAX, 0), (!HASH_BITS, 0), (EXCLUSIVE, all)] {
+        for (kept, added) in [(u64::MAX, 0), (!HASH_BITS, 0), (EXCLUSIVE_BIT, all)] {
             for lock in &mut *list {
                 lock.0 = lock.0 & kept | added;
             }

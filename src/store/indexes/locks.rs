@@ -11,7 +11,7 @@ use sunstar_base::{Slot, SlotSet};
 
 use super::key_lock::{KeyLock, LockMode};
 use crate::encoding::Reader;
-use crate::table::records::LOCK;
+use crate::table::records::KEY_LOCK;
 use crate::table::{Name, Table};
 
 /// The kind of a lock's holder or waiter. The discriminants are stored in records.
@@ -66,7 +66,7 @@ pub(crate) struct LockIndex {
     records_per_slot: BTreeMap<Slot, usize>,
     /// The multi-slot locks that belong to no transaction, with their slots. There are only a few per gateway.
     multi_slot: Vec<(Lock, SlotSet)>,
-    counts: [usize; KINDS.len()],
+    counts_by_kind: [usize; KINDS.len()],
     /// Whether something that blocks a lock queue may have been released. Not replicated.
     pub(crate) has_changed: bool,
 }
@@ -81,7 +81,7 @@ impl LockKind {
     /// Returns the record name for a lock of this kind. `keys` must be normalized.
     pub fn name(self, owner: u64, rank: u64, keys: &[KeyLock]) -> Vec<u8> {
         let mut name = Vec::with_capacity(18 + 8 * keys.len());
-        name.extend([LOCK, self as u8]);
+        name.extend([KEY_LOCK, self as u8]);
         name.extend(owner.to_le_bytes());
         name.extend(rank.to_le_bytes());
         KeyLock::write_list(keys, &mut name);
@@ -93,7 +93,7 @@ impl Lock {
     /// Parses a lock from the name of its record. Returns `None` if the record is not a lock.
     pub fn read(home_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
         let mut reader = Reader(name);
-        let [LOCK, kind] = reader.array().ok()? else { return None };
+        let [KEY_LOCK, kind] = reader.take_array().ok()? else { return None };
         let (kind, owner, age_order) =
             (*KINDS.get(usize::from(kind))?, reader.u64().ok()?, reader.u64().ok()?);
         let keys = KeyLock::read_list(reader.0)?;
@@ -115,8 +115,8 @@ impl Lock {
         (self.home_slot, &self.name)
     }
 
-    /// Returns the sort key within a slot's lists. Record names start with the kind and owner, so these sort first.
-    fn order(&self) -> (&[u8], Slot) {
+    /// Returns the lock's sort key within a slot. It orders by kind and owner first, as they start the record name.
+    fn sort_key(&self) -> (&[u8], Slot) {
         (&self.name, self.home_slot)
     }
 }
@@ -125,12 +125,12 @@ impl LockIndex {
     /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
     pub(crate) fn update(&mut self, keeper: Slot, name: Name<'_>, expiry: Option<u64>) {
         self.has_changed |= expiry.is_none();
-        if !name.is_record || name.key.first() != Some(&LOCK) {
+        if !name.is_record || name.key.first() != Some(&KEY_LOCK) {
             return;
         }
         self.remove(keeper, name.key);
         if let Some(lock) = expiry.and_then(|expiry| Lock::read(keeper, name.key, expiry)) {
-            self.counts[lock.kind as usize] += 1;
+            self.counts_by_kind[lock.kind as usize] += 1;
             self.insert(lock);
         }
     }
@@ -142,7 +142,10 @@ impl LockIndex {
             *self.records_per_slot.entry(lock.home_slot).or_default() += 1;
             for slot in lock.other_slots().chain([lock.home_slot]) {
                 let list = &mut self.by_slot.entry(slot).or_default()[usize::from(is_exclusive)];
-                list.insert(list.partition_point(|it| it.order() < lock.order()), lock.clone());
+                list.insert(
+                    list.partition_point(|it| it.sort_key() < lock.sort_key()),
+                    lock.clone(),
+                );
             }
             return;
         }
@@ -155,22 +158,21 @@ impl LockIndex {
         if let Ok(at) =
             self.multi_slot.binary_search_by(|it| it.0.record_key().cmp(&(keeper, name)))
         {
-            self.counts[self.multi_slot.remove(at).0.kind as usize] -= 1;
+            self.counts_by_kind[self.multi_slot.remove(at).0.kind as usize] -= 1;
         } else if let Some(lock) = self.remove_from_slot(keeper, (name, keeper)) {
-            self.counts[lock.kind as usize] -= 1;
+            self.counts_by_kind[lock.kind as usize] -= 1;
             let kept = self.records_per_slot.remove(&keeper).expect("the lock was listed");
             self.records_per_slot.extend((kept > 1).then_some((keeper, kept - 1)));
             for slot in lock.other_slots() {
-                self.remove_from_slot(slot, lock.order());
+                self.remove_from_slot(slot, lock.sort_key());
             }
         }
     }
 
-    /// Takes a lock out of one slot's lists.
     fn remove_from_slot(&mut self, slot: Slot, order: (&[u8], Slot)) -> Option<Rc<Lock>> {
         let Entry::Occupied(mut lists) = self.by_slot.entry(slot) else { return None };
         let lock = lists.get_mut().iter_mut().find_map(|list| {
-            Some(list.remove(list.binary_search_by(|it| it.order().cmp(&order)).ok()?))
+            Some(list.remove(list.binary_search_by(|it| it.sort_key().cmp(&order)).ok()?))
         })?;
         if lists.get().iter().all(Vec::is_empty) {
             lists.remove();
@@ -189,12 +191,12 @@ impl LockIndex {
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, keeper: Slot, table: &Table) {
-        if table.totals().markers > 0 {
+        if table.totals().marker_count > 0 {
             table.entries().for_each(|it| self.update(keeper, it.name(), Some(it.expiry())));
         }
     }
 
-    /// Returns the locks that have keys or their record in `slot`. For `Shared`, may omit purely shared locks.
+    /// Returns the locks that cover keys in `slot` or are stored there. If `mode` is shared, may omit read locks.
     #[inline]
     pub(crate) fn locks_on(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
         let lists = self.by_slot.get(&slot).map_or(&[][..], |both| match mode {
@@ -204,7 +206,6 @@ impl LockIndex {
         lists.iter().flatten().map(Rc::as_ref).chain(self.multi_slot_locks_on(slot))
     }
 
-    /// Returns the locks on `slot` that have the given kind and owner.
     pub(crate) fn owned_by(
         &self,
         slot: Slot,
@@ -242,6 +243,6 @@ impl LockIndex {
 
     #[inline]
     pub(crate) const fn count(&self, kind: LockKind) -> usize {
-        self.counts[kind as usize]
+        self.counts_by_kind[kind as usize]
     }
 }

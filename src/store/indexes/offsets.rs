@@ -16,8 +16,7 @@ use sunstar_base::Slot;
 
 use crate::encoding::content_hash;
 
-/// The seed for hashing clock offsets.
-const SEED: u64 = 0x51c7_e2a9_0b64_d83f;
+const OFFSET_HASH_SEED: u64 = 0x51c7_e2a9_0b64_d83f;
 
 /// A migration chunk that lags by at most this much is attributed to transit time, not clock skew. Its slot gets no
 /// offset, so that repeated migrations lose no time.
@@ -34,12 +33,12 @@ pub struct ClockOffsets {
 
 impl ClockOffsets {
     /// Estimates a slot's offset from a migration chunk sent at slot time `sent_ms` and applied at log time `now_ms`.
-    pub fn estimate(sent_ms: u64, now_ms: u64) -> i64 {
+    pub fn estimate_offset(sent_ms: u64, now_ms: u64) -> i64 {
         let offset = sent_ms.wrapping_sub(now_ms).cast_signed();
         if (-TRANSIT_MAX_MS..0).contains(&offset) { 0 } else { offset }
     }
 
-    /// How far the slot's time is ahead of the group's, in milliseconds.
+    /// Returns how far the slot's clock is ahead of the group's log time, in milliseconds.
     #[inline]
     pub fn get(&self, slot: Slot) -> i64 {
         self.by_slot.get(&slot).copied().unwrap_or(0)
@@ -81,5 +80,5 @@ impl ClockOffsets {
 /// Returns one offset's contribution to the hash of all offsets.
 pub fn hash_of_offset(slot: Slot, offset: i64) -> u64 {
     let words = [slot.number().into(), offset.cast_unsigned()];
-    if offset == 0 { 0 } else { content_hash::of_words(SEED, &words) }
+    if offset == 0 { 0 } else { content_hash::of_words(OFFSET_HASH_SEED, &words) }
 }

@@ -74,7 +74,7 @@ impl PreparedTxnIndex {
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, slot: Slot, table: &Table) {
-        if table.totals().markers > 0 {
+        if table.totals().marker_count > 0 {
             table.entries().for_each(|entry| self.update(slot, entry.name(), true));
         }
     }
@@ -102,7 +102,9 @@ impl PreparedTxnIndex {
     }
 
     /// Returns the slot range and record name of each prepare and decision record.
-    pub(crate) fn unfinished(&self) -> impl Iterator<Item = (RangeInclusive<Slot>, Vec<u8>)> {
+    pub(crate) fn unfinished_records(
+        &self,
+    ) -> impl Iterator<Item = (RangeInclusive<Slot>, Vec<u8>)> {
         let places = self.records.iter().take_while(|(sign, ..)| *sign != FENCE);
         places.map(|&place @ (sign, slot, nonce)| {
             let last = range_end(place);

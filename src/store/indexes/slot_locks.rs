@@ -15,7 +15,7 @@ use crate::table::{Name, Table};
 #[derive(Default)]
 pub(crate) struct SlotLockIndex {
     /// All slot locks. There are only a few per gateway.
-    pub(crate) all: Vec<SlotLock>,
+    pub(crate) locks: Vec<SlotLock>,
     /// The locked slot that the running call may access, because the call's own pipeline holds the lock.
     pub(crate) accessible_slot: Cell<Option<Slot>>,
 }
@@ -38,30 +38,30 @@ impl SlotLockIndex {
         let Some(rest) = name.key.strip_prefix(&[SLOT_LOCK]).filter(|_| name.is_record) else {
             return;
         };
-        self.all.retain(|lock| lock.home_slot != home_slot || lock.name != name.key);
+        self.locks.retain(|lock| lock.home_slot != home_slot || lock.name != name.key);
         if let Some(expiry) = expiry
             && let Some((nonce, rest)) = rest.split_first_chunk()
             && let Some(keys) = locked_keys_of(rest)
         {
             let (name, slots) = (name.key.to_vec(), keys.iter().map(|it| it.slot()).collect());
             let nonce = u64::from_le_bytes(*nonce);
-            self.all.push(SlotLock { home_slot, nonce, name, keys, slots, expiry });
+            self.locks.push(SlotLock { home_slot, nonce, name, keys, slots, expiry });
         }
     }
 
     pub(crate) fn clear(&mut self, keeper: Slot) {
-        self.all.retain(|lock| lock.home_slot != keeper);
+        self.locks.retain(|lock| lock.home_slot != keeper);
     }
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, keeper: Slot, table: &Table) {
-        if table.totals().markers > 0 {
+        if table.totals().marker_count > 0 {
             table.entries().for_each(|it| self.update(keeper, it.name(), Some(it.expiry())));
         }
     }
 
     #[inline]
-    pub(crate) const fn has_any(&self) -> bool {
-        !self.all.is_empty()
+    pub(crate) const fn has_locks(&self) -> bool {
+        !self.locks.is_empty()
     }
 }

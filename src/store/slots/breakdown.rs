@@ -5,7 +5,7 @@
 use sunstar_base::Slot;
 
 use crate::indexes::BySlot;
-use crate::table::{Entry, cost_of};
+use crate::table::{Entry, bytes_of};
 
 /// The memory of internal records and expiring keys, by slot. Derived from the entries, so not in snapshots.
 #[derive(Default)]
@@ -16,7 +16,6 @@ pub(super) struct MemoryBreakdown {
     is_disabled: bool,
 }
 
-/// The bytes used by internal records and by expiring keys.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CategoryBytes {
     pub(super) internal_records: u64,
@@ -35,7 +34,7 @@ impl CategoryBytes {
     }
 
     pub(super) fn of(entry: &Entry) -> Self {
-        Self::new(entry.is_record(), cost_of(entry).actual, entry.expiry())
+        Self::new(entry.is_record(), bytes_of(entry).actual, entry.expiry())
     }
 
     const fn replace(&mut self, old: Self, new: Self) {

@@ -8,16 +8,16 @@ use sunstar_base::limits::DATABASES;
 use sunstar_meter as meter;
 
 use super::breakdown::CategoryBytes;
-use super::journal::Step;
+use super::journal::Undo;
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
 use crate::allocation::MemoryCost;
 use crate::collection::{Collection, Format, Kind};
-use crate::effects::{DEL, EventType, KeyChange};
+use crate::effects::{DEL_EVENT, EventType, KeyChange};
 use crate::encoding::content_hash::{of_value_range, of_value_suffix};
 use crate::planted::{PlantedBug, is_planted};
-use crate::string::{LongString, Text};
-use crate::table::{Deadlines, Entry, Location, Meta, Name, cost_of, v3_memory_cost};
+use crate::string::{LongString, StrRef};
+use crate::table::{Deadlines, Entry, Location, Meta, Name, bytes_of, v3_memory_cost};
 
 /// The metered cost of adding, changing or removing an entry, excluding the hashing of its bytes.
 const CHANGE_CPU_COST: u64 = 25;
@@ -47,7 +47,7 @@ impl SlotTables {
     /// Like `live_cursor`, with a precomputed slot and hash.
     #[inline]
     pub fn cursor_at<'a>(&'a mut self, at: Location, name: Name<'a>) -> KeyCursor<'a> {
-        let (at, name) = self.locate(at, name);
+        let (at, name) = self.stored_location(at, name);
         let mut cursor = self.raw_cursor_at(at, name);
         if cursor.entry().is_some_and(|entry| cursor.tables.is_expired(at.slot, entry)) {
             cursor.remove_expired();
@@ -81,7 +81,7 @@ impl KeyCursor<'_> {
     /// The length of the key's string; 0 if it has none.
     #[inline]
     fn string_len(&self) -> usize {
-        self.entry().and_then(Entry::text).map_or(0, Text::len)
+        self.entry().and_then(Entry::text).map_or(0, StrRef::len)
     }
 
     /// Sets the value and clears the expiry.
@@ -91,7 +91,7 @@ impl KeyCursor<'_> {
         self.put_with_meta(value, Meta { version, expiry: 0 });
     }
 
-    /// Sets the value; the expiry stays.
+    /// Sets the key's value and keeps its expiry.
     pub fn put_keep_ttl(&mut self, value: &[u8]) {
         let expiry = self.expiry();
         self.put_with_expiry(value, expiry);
@@ -104,7 +104,6 @@ impl KeyCursor<'_> {
         self.put_with_meta(value, Meta { version, expiry });
     }
 
-    /// Sets value, version and expiry.
     #[inline]
     pub(crate) fn put_with_meta(&mut self, value: &[u8], meta: Meta) {
         if value.len() > self.name.short_string_max() {
@@ -124,9 +123,9 @@ impl KeyCursor<'_> {
     #[inline(never)]
     fn put_long_with_meta(&mut self, string: LongString, meta: Meta) {
         if string.len() <= self.name.short_string_max() {
-            return self.put_with_meta(&Text::Long(&string).bytes(), meta);
+            return self.put_with_meta(&StrRef::Long(&string).bytes(), meta);
         }
-        let lazy_free = self.tables.discarded.lazy_free();
+        let lazy_free = self.tables.discarded_tables.lazy_free();
         self.modify_or_create(|entry| entry.set_long(string, meta, lazy_free));
     }
 
@@ -135,7 +134,7 @@ impl KeyCursor<'_> {
         if form == Format::String {
             return self.put_with_meta(value, meta);
         }
-        let lazy_free = self.tables.discarded.lazy_free();
+        let lazy_free = self.tables.discarded_tables.lazy_free();
         self.modify_or_create(|entry| entry.load(form, value, meta, lazy_free));
     }
 
@@ -157,7 +156,7 @@ impl KeyCursor<'_> {
         if collection.is_empty() {
             return self.remove();
         }
-        let lazy_free = self.tables.discarded.lazy_free();
+        let lazy_free = self.tables.discarded_tables.lazy_free();
         self.modify_or_create(|entry| entry.set_collection(collection, meta, lazy_free));
     }
 
@@ -168,11 +167,11 @@ impl KeyCursor<'_> {
             return self.put_collection(small.into_owned(), expiry);
         }
         let meta = Meta { version: self.tables.context.version, expiry };
-        self.record_undo(|entry| Step::MetaChanged(entry.meta()));
+        self.record_undo(|entry| Undo::MetaChanged(entry.meta()));
         self.change_and_rehash(|entry| entry.set_meta(meta));
     }
 
-    /// Changes the key's collection, or a new one if it has none of this type. The expiry stays.
+    /// Edits the key's collection, or a new one if the key holds none of this type. Keeps the key's expiry.
     pub fn edit<T>(&mut self, kind: Kind, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
         let held = self.entry().filter(|entry| entry.kind() == Some(kind));
         let mut meta = held.map(Entry::meta).unwrap_or_default();
@@ -196,8 +195,9 @@ impl KeyCursor<'_> {
     fn edit_large(&mut self, version: u64, edit: &mut dyn FnMut(&mut Collection<'_>)) {
         let (hash, is_recorded) = (self.hash, self.needs_undo_record());
         let entry = self.entry().expect("it was found");
-        let (before, old_version) = (summarize(entry, hash), entry.meta().version);
-        let now_ms = if before.2.field == 0 { 0 } else { self.tables.slot_log_time_ms(self.slot) };
+        let (before, old_version) = (summarize_entry(entry, hash), entry.meta().version);
+        let now_ms =
+            if before.2.first_field == 0 { 0 } else { self.tables.slot_log_time_ms(self.slot) };
         let place = (self.slot, self.position.expect("it was found"));
         let trail = is_recorded.then(|| self.tables.journal.begin_undo_log(place));
         let entry = self.entry_mut();
@@ -216,9 +216,9 @@ impl KeyCursor<'_> {
         }
         if is_changed {
             if let Some(trail) = trail {
-                self.record_undo(|_| Step::Edited { undo_log: trail, version: old_version });
+                self.record_undo(|_| Undo::Edited { undo_log: trail, version: old_version });
             }
-            self.apply_change(|entry, hash| (before, summarize(entry, hash)));
+            self.apply_change(|entry, hash| (before, summarize_entry(entry, hash)));
         }
         if is_empty {
             self.remove();
@@ -236,7 +236,7 @@ impl KeyCursor<'_> {
         if is_new {
             self.insert(&[], Meta::default());
         }
-        self.record_undo(|entry| Step::Replaced(entry.clone()));
+        self.record_undo(|entry| Undo::Replaced(entry.clone()));
         let mut was_stream = false;
         self.change_and_rehash(|entry| {
             was_stream = is_stream(entry);
@@ -245,7 +245,7 @@ impl KeyCursor<'_> {
         // For keyspace events, adding the entry and filling it are one change.
         if is_new
             && !self.name.is_record
-            && let Some(touches) = &mut self.tables.recorder.key_changes
+            && let Some(touches) = &mut self.tables.event_recorder.key_changes
         {
             touches.pop();
         }
@@ -257,14 +257,13 @@ impl KeyCursor<'_> {
     #[inline]
     fn change_and_rehash(&mut self, rewrite: impl FnOnce(&mut Entry)) {
         self.apply_change(|entry, hash| {
-            let (before, length) = (summarize(entry, hash), entry.len());
+            let (before, length) = (summarize_entry(entry, hash), entry.len());
             rewrite(entry);
             meter::charge_bytes(CHANGE_CPU_COST, length + entry.len());
-            (before, summarize(entry, hash))
+            (before, summarize_entry(entry, hash))
         });
     }
 
-    /// Returns whether the entry exists and a change to it needs an undo record.
     #[inline]
     fn needs_undo_record(&self) -> bool {
         self.position.is_some_and(|position| self.tables.journal.needs_record(self.slot, position))
@@ -272,17 +271,17 @@ impl KeyCursor<'_> {
 
     /// Adds an undo record to the journal if needed. Call this before the table's totals are updated.
     #[inline]
-    fn record_undo(&mut self, step: impl FnOnce(&Entry) -> Step) {
+    fn record_undo(&mut self, step: impl FnOnce(&Entry) -> Undo) {
         if self.tables.journal.is_open() {
             self.record_undo_if_needed(step);
         }
     }
 
     #[inline(never)]
-    fn record_undo_if_needed(&mut self, step: impl FnOnce(&Entry) -> Step) {
+    fn record_undo_if_needed(&mut self, step: impl FnOnce(&Entry) -> Undo) {
         let Some(position) = self.position.filter(|_| self.needs_undo_record()) else { return };
         let step = step(self.entry().expect("it was found"));
-        let (sums, _) = self.tables.slot_sums(self.slot);
+        let (sums, _) = self.tables.slot_totals(self.slot);
         self.tables.journal.add((self.slot, position), sums, step);
     }
 
@@ -296,12 +295,12 @@ impl KeyCursor<'_> {
             return self.insert(tail, Meta { version, expiry: 0 });
         }
         meter::charge_bytes(CHANGE_CPU_COST, tail.len());
-        self.record_undo(|it| Step::Appended { length: held, version: it.meta().version });
+        self.record_undo(|it| Undo::Appended { length: held, version: it.meta().version });
         self.apply_change(|entry, hash| {
             let (old, deadlines) = (entry.value().len(), entry.deadlines());
             let part = |entry: &Entry| {
                 let end = of_value_suffix(hash, entry.value(), old);
-                (Cost::new(entry), end.wrapping_add(entry.meta_hash(hash)), deadlines)
+                (Memory::new(entry), end.wrapping_add(entry.meta_hash(hash)), deadlines)
             };
             let before = part(entry);
             entry.append(tail, version);
@@ -322,12 +321,12 @@ impl KeyCursor<'_> {
         meter::charge_bytes(CHANGE_CPU_COST, 2 * bytes.len());
         self.record_undo(|entry| {
             let bytes = entry.value()[at..end].into();
-            Step::Overwritten { offset: at, bytes, version: entry.meta().version }
+            Undo::Overwritten { offset: at, bytes, version: entry.meta().version }
         });
         self.apply_change(|entry, hash| {
             let part = |entry: &Entry| {
                 let words = of_value_range(hash, entry.value(), at, end);
-                (Cost::new(entry), words.wrapping_add(entry.meta_hash(hash)), entry.deadlines())
+                (Memory::new(entry), words.wrapping_add(entry.meta_hash(hash)), entry.deadlines())
             };
             let before = part(entry);
             entry.overwrite(at, bytes, version);
@@ -353,7 +352,7 @@ impl KeyCursor<'_> {
     #[inline(never)]
     fn write_long_string(&mut self, at: usize, bytes: &[u8]) {
         let text = self.entry().and_then(Entry::text).unwrap_or_default();
-        if let Text::Short(short) = text {
+        if let StrRef::Short(short) = text {
             let mut string = LongString::from_bytes(short);
             string.write_at(at, bytes);
             return self.put_long_string(string, self.expiry());
@@ -361,18 +360,18 @@ impl KeyCursor<'_> {
         let (version, length, end) = (self.tables.context.version, text.len(), at + bytes.len());
         meter::charge(CHANGE_CPU_COST);
         if end >= length {
-            self.record_undo(|entry| Step::Appended { length, version: entry.meta().version });
+            self.record_undo(|entry| Undo::Appended { length, version: entry.meta().version });
         }
         if at < length {
             self.record_undo(|entry| {
                 let bytes = entry.text().unwrap_or_default().slice(at..end.min(length)).into();
-                Step::Overwritten { offset: at, bytes, version: entry.meta().version }
+                Undo::Overwritten { offset: at, bytes, version: entry.meta().version }
             });
         }
         self.apply_change(|entry, hash| {
-            let before = summarize(entry, hash);
+            let before = summarize_entry(entry, hash);
             entry.overwrite(at, bytes, version);
-            (before, summarize(entry, hash))
+            (before, summarize_entry(entry, hash))
         });
     }
 
@@ -380,15 +379,15 @@ impl KeyCursor<'_> {
     pub(super) fn remove_expired(&mut self) {
         if self.entry().is_some_and(|entry| entry.effective_expiry() != entry.expiry()) {
             self.record_event(FIELDS_EXPIRED_EVENT);
-            self.record_event(DEL);
+            self.record_event(DEL_EVENT);
         } else {
             self.tables.expired += u64::from(!self.name.is_record);
             self.record_event((b'x', "expired"));
         }
         // Do not attribute this removal to the command that happened to find the expired key.
-        let touches = self.tables.recorder.key_changes.take();
+        let touches = self.tables.event_recorder.key_changes.take();
         self.remove();
-        self.tables.recorder.key_changes = touches;
+        self.tables.event_recorder.key_changes = touches;
     }
 
     /// Removes up to `count_max` expired fields of a hash that still has live ones. Returns the number removed.
@@ -404,7 +403,7 @@ impl KeyCursor<'_> {
         }
         let entry = self.entry().expect("the key was found there");
         meter::charge_bytes(CHANGE_CPU_COST, entry.len());
-        let (Cost { bytes: cost, v3_bytes }, hash, deadlines) = summarize(entry, self.hash);
+        let (Memory { bytes: cost, v3_bytes }, hash, deadlines) = summarize_entry(entry, self.hash);
         if is_stream(entry) {
             self.record_removed_stream();
         }
@@ -415,8 +414,8 @@ impl KeyCursor<'_> {
         sums.bytes = sums.bytes - cost;
         sums.content_hash = sums.content_hash.wrapping_sub(hash);
         let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_marker()));
-        sums.records -= records;
-        sums.markers -= marks;
+        sums.record_count -= records;
+        sums.marker_count -= marks;
         let last = table.len();
         if last == 0 {
             *self.tables.table_option_mut(self.slot) = None;
@@ -424,19 +423,19 @@ impl KeyCursor<'_> {
         if self.tables.journal.is_open() {
             self.tables.journal.add_removal((self.slot, position), last, before, removed);
         }
-        if let Some(uses) = &mut self.tables.usage {
+        if let Some(uses) = &mut self.tables.usage_tracker {
             uses.get_mut().remove(self.slot, position, last);
         }
         self.notify_change(false);
         if !self.name.is_record {
             let place = self.slot.position() % PAGE_SLOTS;
-            self.tables.page_mut(self.slot).last_removal[place] = self.tables.context.version;
+            self.tables.page_mut(self.slot).removal_versions[place] = self.tables.context.version;
         }
-        self.tables.entries -= 1;
-        self.tables.records -= u64::from(records);
-        self.tables.markers -= u64::from(marks);
-        self.tables.bytes = self.tables.bytes - cost;
-        self.update_breakdown((cost.actual, deadlines.key), (0, 0));
+        self.tables.entry_count -= 1;
+        self.tables.record_count -= u64::from(records);
+        self.tables.marker_count -= u64::from(marks);
+        self.tables.memory_bytes = self.tables.memory_bytes - cost;
+        self.update_breakdown((cost.actual, deadlines.expiry), (0, 0));
         self.tables.v3_memory_bytes -= v3_bytes;
         self.tables.replace_hash(hash, 0);
         self.tables.reindex(self.slot, self.name, [Some(deadlines), None]);
@@ -446,10 +445,10 @@ impl KeyCursor<'_> {
     /// Records the change for keyspace events and cache invalidation. Unserved slots need no invalidation.
     #[inline]
     fn notify_change(&mut self, is_new: bool) {
-        if self.tables.recorder.key_changes.is_some() && !self.name.is_record {
+        if self.tables.event_recorder.key_changes.is_some() && !self.name.is_record {
             self.push_key_change(is_new);
         }
-        if let Some(changes) = &mut self.tables.changes
+        if let Some(changes) = &mut self.tables.key_changes
             && !self.name.is_record
             && self.tables.ownership.serves(self.slot)
         {
@@ -460,7 +459,7 @@ impl KeyCursor<'_> {
     #[cold]
     fn push_key_change(&mut self, is_new: bool) {
         let (database, is_removed) = (self.database(), self.position.is_none());
-        let touches = self.tables.recorder.key_changes.get_or_insert_default();
+        let touches = self.tables.event_recorder.key_changes.get_or_insert_default();
         let known = touches.last().map(|it| &it.key).filter(|it| ***it == *self.name.key);
         let key = known.map_or_else(|| self.name.key.into(), Rc::clone);
         touches.push(KeyChange { database, key, is_new, is_removed });
@@ -469,16 +468,16 @@ impl KeyCursor<'_> {
     /// Records a stream's removal if the slot has transient records, which may belong to clients blocked on the stream.
     #[cold]
     fn record_removed_stream(&mut self) {
-        if self.tables.slot_sums(self.slot).0.markers > 0 {
+        if self.tables.slot_totals(self.slot).0.marker_count > 0 {
             let lost = (self.database(), self.name.key.to_vec());
-            self.tables.recorder.removed_streams.insert(lost);
+            self.tables.event_recorder.removed_streams.insert(lost);
         }
     }
 
     /// Records a keyspace event of this key.
     pub fn record_event(&mut self, label: EventType) {
-        if self.tables.recorder.records_key_events() && !self.name.is_record {
-            self.tables.recorder.add_key_event(label, self.database(), self.name.key);
+        if self.tables.event_recorder.records_key_events() && !self.name.is_record {
+            self.tables.event_recorder.add_key_event(label, self.database(), self.name.key);
         }
     }
 
@@ -505,8 +504,8 @@ impl KeyCursor<'_> {
         sums.replace((old_cost.bytes, cost.bytes), (old_hash, hash));
         table.update_deadline(position, self.hash, old.earliest(), new.earliest());
         self.notify_change(false);
-        self.tables.bytes = self.tables.bytes - old_cost.bytes + cost.bytes;
-        self.update_breakdown((old_cost.bytes.actual, old.key), (cost.bytes.actual, new.key));
+        self.tables.memory_bytes = self.tables.memory_bytes - old_cost.bytes + cost.bytes;
+        self.update_breakdown((old_cost.bytes.actual, old.expiry), (cost.bytes.actual, new.expiry));
         self.tables.v3_memory_bytes += cost.v3_bytes - old_cost.v3_bytes;
         self.tables.replace_hash(old_hash, hash);
         self.tables.reindex(self.slot, self.name, [Some(old), Some(new)]);
@@ -524,33 +523,33 @@ impl KeyCursor<'_> {
 
     fn insert(&mut self, value: &[u8], meta: Meta) {
         let mut table = self.tables.table_mut(self.slot);
-        if table.totals().markers > 0 && !self.name.is_record {
+        if table.totals().marker_count > 0 && !self.name.is_record {
             self.tables.remove_watch_mark(self.slot, self.hash);
             table = self.tables.table_mut(self.slot);
         }
         let (before, position) = (table.totals(), table.push(self.name, value, meta));
         let entry = table.entry(position).expect("pushed just now");
         meter::charge_bytes(CHANGE_CPU_COST, entry.len());
-        let (Cost { bytes: cost, v3_bytes }, hash, deadlines) = summarize(entry, self.hash);
+        let (Memory { bytes: cost, v3_bytes }, hash, deadlines) = summarize_entry(entry, self.hash);
         let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_marker()));
         self.position = Some(position);
         let sums = table.totals_mut();
         sums.bytes = sums.bytes + cost;
         sums.content_hash = sums.content_hash.wrapping_add(hash);
-        sums.records += records;
-        sums.markers += marks;
+        sums.record_count += records;
+        sums.marker_count += marks;
         if self.tables.journal.is_open() {
-            self.tables.journal.add((self.slot, position), before, Step::Inserted);
+            self.tables.journal.add((self.slot, position), before, Undo::Inserted);
         }
-        if let Some(uses) = &mut self.tables.usage {
+        if let Some(uses) = &mut self.tables.usage_tracker {
             uses.get_mut().insert(self.slot, position, self.tables.context.now_ms);
         }
         self.notify_change(true);
-        self.tables.entries += 1;
-        self.tables.records += u64::from(records);
-        self.tables.markers += u64::from(marks);
-        self.tables.bytes = self.tables.bytes + cost;
-        self.update_breakdown((0, 0), (cost.actual, deadlines.key));
+        self.tables.entry_count += 1;
+        self.tables.record_count += u64::from(records);
+        self.tables.marker_count += u64::from(marks);
+        self.tables.memory_bytes = self.tables.memory_bytes + cost;
+        self.update_breakdown((0, 0), (cost.actual, deadlines.expiry));
         self.tables.v3_memory_bytes += v3_bytes;
         self.tables.replace_hash(0, hash);
         self.tables.reindex(self.slot, self.name, [None, Some(deadlines)]);
@@ -559,25 +558,25 @@ impl KeyCursor<'_> {
 }
 
 /// An entry's memory cost, its hash (or the changing part of it) and its deadlines.
-type Summary = (Cost, u64, Deadlines);
+type Summary = (Memory, u64, Deadlines);
 
 #[derive(Clone, Copy)]
-struct Cost {
+struct Memory {
     bytes: MemoryCost,
     v3_bytes: i64,
 }
 
-impl Cost {
+impl Memory {
     #[inline]
     fn new(entry: &Entry) -> Self {
-        Self { bytes: cost_of(entry), v3_bytes: v3_memory_cost(entry).cast_signed() }
+        Self { bytes: bytes_of(entry), v3_bytes: v3_memory_cost(entry).cast_signed() }
     }
 }
 
 /// Summarizes an entry. The branch lets the compiler omit all shared-value handling from the common path.
 #[inline]
-fn summarize(entry: &Entry, hash: u64) -> Summary {
-    if entry.is_shared() { summarize_shared(entry, hash) } else { summarize_inline(entry, hash) }
+fn summarize_entry(entry: &Entry, hash: u64) -> Summary {
+    if entry.is_large() { summarize_shared(entry, hash) } else { summarize_inline(entry, hash) }
 }
 
 #[inline(never)]
@@ -588,7 +587,7 @@ fn summarize_shared(entry: &Entry, hash: u64) -> Summary {
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "`whole` is to have a copy that knows the kind of entry")]
 fn summarize_inline(entry: &Entry, hash: u64) -> Summary {
-    (Cost::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
+    (Memory::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
 }
 
 #[inline]

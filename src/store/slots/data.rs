@@ -7,7 +7,7 @@ use sunstar_base::eviction::Policy;
 
 use super::breakdown::CategoryBytes;
 use super::tables::SlotTables;
-use crate::table::{Table, cost_of};
+use crate::table::{Table, bytes_of};
 
 /// Bytes of clients' keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub struct DataSize {
     /// The size of all keys with their values.
     pub bytes: u64,
     /// The part of `bytes` in keys that have an expiry.
-    pub expiring: u64,
+    pub expiring_bytes: u64,
 }
 
 /// Which keys a policy may evict.
@@ -30,16 +30,16 @@ pub enum Evictable {
 }
 
 impl DataSize {
-    /// The bytes that may be evicted.
+    /// Returns the bytes of user data that the eviction policy may evict.
     pub const fn evictable(self, evictable: Evictable) -> u64 {
         match evictable {
             Evictable::None => 0,
-            Evictable::Expiring => self.expiring,
+            Evictable::Expiring => self.expiring_bytes,
             Evictable::All => self.bytes,
         }
     }
 
-    /// The bytes that may not be evicted.
+    /// Returns the bytes of user data that the eviction policy may not evict.
     pub const fn unevictable(self, evictable: Evictable) -> u64 {
         self.bytes - self.evictable(evictable)
     }
@@ -62,8 +62,8 @@ impl SlotTables {
         let mut data = self.total_data();
         for (slot, _) in self.ownership.migrating_slots_from(Slot::default()) {
             let CategoryBytes { internal_records, expiring_keys } = self.breakdown.of_slot(slot);
-            data.bytes -= self.slot_sums(slot).0.bytes.actual - internal_records;
-            data.expiring -= expiring_keys;
+            data.bytes -= self.slot_totals(slot).0.bytes.actual - internal_records;
+            data.expiring_bytes -= expiring_keys;
         }
         data
     }
@@ -71,17 +71,18 @@ impl SlotTables {
     /// Returns the size of the user data in all slots, in O(1). Commands change it by as much as [`Self::data_size`].
     #[inline]
     pub const fn total_data(&self) -> DataSize {
-        let CategoryBytes { internal_records, expiring_keys: expiring } = self.breakdown.total();
-        DataSize { bytes: self.bytes.actual - internal_records, expiring }
+        let CategoryBytes { internal_records, expiring_keys: expiring_bytes } =
+            self.breakdown.total();
+        DataSize { bytes: self.memory_bytes.actual - internal_records, expiring_bytes }
     }
 
     /// Recomputes [`Self::data_size`] from every entry.
     pub fn recomputed_data_size(&self) -> DataSize {
-        let tables = self.ownership.served().iter().filter_map(|slot| self.table(slot));
+        let tables = self.ownership.served_slots().iter().filter_map(|slot| self.table(slot));
         let keys = tables.flat_map(Table::entries).filter(|entry| !entry.is_record());
         keys.fold(DataSize::default(), |sum, entry| DataSize {
-            bytes: sum.bytes + cost_of(entry).actual,
-            expiring: sum.expiring + CategoryBytes::of(entry).expiring_keys,
+            bytes: sum.bytes + bytes_of(entry).actual,
+            expiring_bytes: sum.expiring_bytes + CategoryBytes::of(entry).expiring_keys,
         })
     }
 }

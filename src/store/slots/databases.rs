@@ -11,14 +11,14 @@ impl SlotTables {
     /// Returns the slot's mapping from client-visible to stored database numbers.
     pub fn database_map(&self, slot: Slot) -> DatabaseMap {
         self.table(slot)
-            .filter(|_| self.databases.swapped > 0)
+            .filter(|_| self.databases.swapped_slots > 0)
             .map_or(DatabaseMap::IDENTITY, DatabaseMap::from_table)
     }
 
     /// Translates a client-visible key name into its stored location and name, taking `SWAPDB` into account.
     #[inline]
-    pub(super) fn locate<'a>(&self, at: Location, name: Name<'a>) -> (Location, Name<'a>) {
-        if self.databases.swapped == 0 || name.is_record {
+    pub(super) fn stored_location<'a>(&self, at: Location, name: Name<'a>) -> (Location, Name<'a>) {
+        if self.databases.swapped_slots == 0 || name.is_record {
             return (at, name);
         }
         let name = self.stored_name(at.slot, name);
@@ -37,7 +37,8 @@ impl SlotTables {
         slot: Slot,
         key: &[u8],
     ) -> impl Iterator<Item = (u8, &'a Entry)> {
-        let is_plain = self.databases.swapped == 0 && !self.databases.sizes.contains_key(&slot);
+        let is_plain =
+            self.databases.swapped_slots == 0 && !self.databases.sizes_by_slot.contains_key(&slot);
         (0..if is_plain { 1 } else { DATABASES }).filter_map(move |database| {
             let name = Name { database, ..Name::of_key(key) };
             Some((database, self.stored_entry_at(Location { slot, hash: name.hash() }, name)?))
@@ -47,26 +48,29 @@ impl SlotTables {
     /// Returns the number of keys of `database` in `slot`, including expired keys that are not yet removed.
     pub fn keys_in(&self, slot: Slot, database: u8) -> u64 {
         let Some(table) = self.table(slot) else { return 0 };
-        let sizes = self.databases.sizes.get(&slot).map_or(&[][..], |sizes| sizes);
+        let sizes = self.databases.sizes_by_slot.get(&slot).map_or(&[][..], |sizes| sizes);
         match usize::from(self.database_map(slot).stored_number(database)) {
-            0 => table.len() as u64 - u64::from(table.totals().records) - sum(sizes).0,
+            0 => table.len() as u64 - u64::from(table.totals().record_count) - sum_sizes(sizes).0,
             stored => sizes.get(stored).map_or(0, |size| size.0),
         }
     }
 
-    /// Adds the sizes of databases 1 and up to `totals`. Takes time for each slot, once such databases are used.
+    /// Adds the key counts of all databases except 0 to `totals`. Visits every slot if those databases are in use.
     pub fn add_database_sizes(&self, totals: &mut [DatabaseSize; DATABASES as usize]) {
-        if self.databases.sizes.is_empty() && self.databases.swapped == 0 {
+        if self.databases.sizes_by_slot.is_empty() && self.databases.swapped_slots == 0 {
             return;
         }
         for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {
-            let mut sizes = self.databases.sizes.get(&slot).copied().unwrap_or_default();
-            let (order, others, records) =
-                (self.database_map(slot), sum(&sizes), u64::from(table.totals().records));
+            let mut sizes = self.databases.sizes_by_slot.get(&slot).copied().unwrap_or_default();
+            let (order, others, records) = (
+                self.database_map(slot),
+                sum_sizes(&sizes),
+                u64::from(table.totals().record_count),
+            );
             let expiring = self.expiries.count_in_slot(slot).saturating_sub(others.1);
             sizes[0] = (table.len() as u64 - records - others.0, expiring);
             for (total, stored) in totals.iter_mut().zip(order.0).skip(1) {
-                *total = sum(&[*total, sizes[usize::from(stored)]]);
+                *total = sum_sizes(&[*total, sizes[usize::from(stored)]]);
             }
         }
     }
@@ -85,12 +89,12 @@ impl SlotTables {
         } else {
             record.put(&order.0);
         }
-        if let Some(changes) = &mut self.changes {
+        if let Some(changes) = &mut self.key_changes {
             changes.invalidate_all();
         }
     }
 }
 
-fn sum(sizes: &[DatabaseSize]) -> DatabaseSize {
+fn sum_sizes(sizes: &[DatabaseSize]) -> DatabaseSize {
     sizes.iter().fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
 }

@@ -19,13 +19,11 @@ use sunstar_meter as meter;
 use crate::table::Table;
 use crate::tree::{LazyFree, LazyFreeQueue};
 
-/// The largest table, in keys, that is freed immediately.
 pub(crate) const EAGER_FREE_KEYS_MAX: usize = 1_024;
 
 /// The metered cost of freeing a tree node or a key. Creating one costs several times as much.
 const FREE_CPU_COST: u64 = 8;
 
-/// Tables waiting to be freed.
 #[derive(Default)]
 pub(crate) struct DiscardedTables {
     tables: VecDeque<Table>,
@@ -61,18 +59,15 @@ impl DiscardedTables {
         self.queue.lazy_free()
     }
 
-    /// Returns the number of collection subtrees waiting to be freed.
     pub(crate) fn subtree_count(&self) -> usize {
         self.queue.len() + self.inherited_queues.iter().map(LazyFreeQueue::len).sum::<usize>()
     }
 
-    /// Whether everything is freed.
     pub(crate) fn is_empty(&self) -> bool {
         self.tables.is_empty() && self.subtree_count() == 0
     }
 
-    /// Frees about `keys_max` keys, or all there are; tables held by others are left alone. Returns
-    /// whether there is more that can be freed now.
+    /// Frees up to about `keys_max` keys, skipping tables that are still shared. Returns whether more can be freed now.
     pub(crate) fn free(&mut self, keys_max: usize) -> bool {
         let mut left = keys_max;
         for _ in 0..self.tables.len() {
@@ -128,7 +123,7 @@ mod tests {
     use super::*;
     use crate::table::{Meta, Name};
 
-    fn table(keys: usize) -> Table {
+    fn table_with_keys(keys: usize) -> Table {
         let mut table = Table::new();
         (0..keys).for_each(|key| {
             table.push(Name::of_key(&key.to_le_bytes()), b"v", Meta::default());
@@ -139,9 +134,9 @@ mod tests {
     #[test]
     fn large_tables_are_freed_in_steps_once_nobody_else_holds_them() {
         let mut discarded = DiscardedTables::default();
-        discarded.push(table(EAGER_FREE_KEYS_MAX));
+        discarded.push(table_with_keys(EAGER_FREE_KEYS_MAX));
         assert_eq!(discarded.keys(), 0);
-        let (first, second) = (table(3_000), table(2_000));
+        let (first, second) = (table_with_keys(3_000), table_with_keys(2_000));
         let held = first.clone();
         discarded.push(first);
         discarded.push(second);

@@ -10,9 +10,9 @@ use sunstar_base::eviction::{Eviction, Order};
 use sunstar_base::{Slot, Term};
 
 use super::tables::SlotTables;
-use super::uses::{Tracker, Usage};
+use super::uses::{Usage, UsageTracker};
 use crate::encoding::content_hash;
-use crate::table::{Entry, Location, Name, cost_of};
+use crate::table::{Entry, Location, Name, bytes_of};
 
 /// The minimum sample size, even for one victim. Redis keeps a pool of earlier samples for the same purpose.
 const SAMPLES_MIN: usize = 16;
@@ -43,8 +43,7 @@ pub struct EvictionGoal {
     pub keys_max: usize,
 }
 
-/// A key that was sampled.
-struct Sample<'a> {
+struct SampledKey<'a> {
     rank: u64,
     /// A finer coldness score that orders this group's keys of equal rank.
     coldness: u64,
@@ -52,8 +51,7 @@ struct Sample<'a> {
     entry: &'a Entry,
 }
 
-/// A predicate that returns whether a key in the given slot is unlocked.
-type Unlocked<'a> = &'a dyn Fn(Slot, &[u8]) -> bool;
+type UnlockedFilter<'a> = &'a dyn Fn(Slot, &[u8]) -> bool;
 
 /// A key that is to be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,9 +66,10 @@ pub struct Victim<'a> {
 impl SlotTables {
     /// Tracks key accesses from log time `now_ms` for the given policy and term. `None` disables tracking.
     pub fn set_eviction(&mut self, rule: Option<(Eviction, Term)>, now_ms: u64) {
-        self.usage = rule.map(|(rule, term)| {
-            let kept = self.usage.take().filter(|uses| uses.borrow().is_compatible(rule));
-            let mut boxed = kept.unwrap_or_else(|| Box::new(Tracker::new(rule, now_ms).into()));
+        self.usage_tracker = rule.map(|(rule, term)| {
+            let kept = self.usage_tracker.take().filter(|uses| uses.borrow().is_compatible(rule));
+            let mut boxed =
+                kept.unwrap_or_else(|| Box::new(UsageTracker::new(rule, now_ms).into()));
             let uses = boxed.get_mut();
             (uses.config, uses.samples_left) = (rule, 0);
             if uses.term.0 != term {
@@ -82,15 +81,15 @@ impl SlotTables {
 
     /// Returns the policy and term passed to `set_eviction`.
     #[inline]
-    pub fn eviction(&self) -> Option<(Eviction, Term)> {
-        let uses = self.usage.as_ref()?.borrow();
+    pub fn eviction_config(&self) -> Option<(Eviction, Term)> {
+        let uses = self.usage_tracker.as_ref()?.borrow();
         Some((uses.config, uses.term.0))
     }
 
     /// Returns whether key accesses are tracked for eviction.
     #[inline]
     pub const fn tracks_usage(&self) -> bool {
-        self.usage.is_some()
+        self.usage_tracker.is_some()
     }
 
     /// Records a client's access to a key, if the key exists.
@@ -100,7 +99,8 @@ impl SlotTables {
             self.with_usage(at, name, |uses, position, now_ms| {
                 uses.touch(at.slot, position, now_ms);
                 if self.journal.is_open() {
-                    uses.protected.record_lookup(at.slot, self.locate(at, name).0.hash);
+                    uses.protected_keys
+                        .record_lookup(at.slot, self.stored_location(at, name).0.hash);
                 }
             });
         }
@@ -123,9 +123,9 @@ impl SlotTables {
         &self,
         at: Location,
         name: Name<'_>,
-        work: impl FnOnce(&mut Tracker, usize, u64) -> T,
+        work: impl FnOnce(&mut UsageTracker, usize, u64) -> T,
     ) -> Option<T> {
-        let (uses, (at, name)) = (self.usage.as_ref()?, self.locate(at, name));
+        let (uses, (at, name)) = (self.usage_tracker.as_ref()?, self.stored_location(at, name));
         let position = self.table(at.slot)?.find(at.hash, name)?;
         Some(work(&mut uses.borrow_mut(), position, self.read_time_ms()))
     }
@@ -133,16 +133,16 @@ impl SlotTables {
 
 /// Choosing and removing eviction victims.
 impl SlotTables {
-    /// The ranks and costs of up to `count` random keys that may be evicted. `now_ms`: the log time.
+    /// Returns the eviction rank and memory cost of up to `count` random evictable keys, at log time `now_ms`.
     pub fn sample_ranks(
         &self,
         count: usize,
         now_ms: u64,
-        is_open: Unlocked<'_>,
+        is_open: UnlockedFilter<'_>,
     ) -> Vec<(u64, u64)> {
         let Some(mut uses) = self.begin_sampling() else { return Vec::new() };
         let mut drawn = (0..count * OVERSAMPLING_FACTOR)
-            .filter_map(|_| self.sample(&mut uses, now_ms, is_open));
+            .filter_map(|_| self.sample_key(&mut uses, now_ms, is_open));
         let mut samples: Vec<_> = drawn.by_ref().take(count).collect();
         // If all sampled keys are protected, keep looking for an unprotected one. Otherwise a protected key could be
         // evicted.
@@ -150,15 +150,15 @@ impl SlotTables {
             samples.extend(drawn.find(|it| it.rank >= RANK_MIN));
         }
         sort_coldest_first(&mut samples);
-        samples.iter().map(|it| (it.rank, cost_of(it.entry).actual)).collect()
+        samples.iter().map(|it| (it.rank, bytes_of(it.entry).actual)).collect()
     }
 
-    /// The coldest keys of a random sample, each with its cost. `now_ms`: the log time.
+    /// Returns the coldest keys of a random sample at log time `now_ms`, each with its memory cost.
     pub fn choose_victims(
         &self,
         EvictionGoal { bytes, rank_min, keys_max }: EvictionGoal,
         now_ms: u64,
-        is_open: Unlocked<'_>,
+        is_open: UnlockedFilter<'_>,
     ) -> Vec<(Victim<'_>, u64)> {
         let Some(mut uses) = self.begin_sampling() else { return Vec::new() };
         let is_random = uses.config.policy.order == Order::Random;
@@ -172,19 +172,19 @@ impl SlotTables {
                     break;
                 }
             }
-            let Some(sample) = self.sample(&mut uses, now_ms, is_open) else {
-                if uses.weights.is_empty() {
+            let Some(sample) = self.sample_key(&mut uses, now_ms, is_open) else {
+                if uses.slot_weights.is_empty() {
                     break;
                 }
                 continue;
             };
             // Protected keys do not count towards the goal, so that they cannot end the search early.
             if sample.rank >= RANK_MIN || rank_min < RANK_MIN {
-                met_bytes += cost_of(sample.entry).actual;
+                met_bytes += bytes_of(sample.entry).actual;
             }
             met += 1;
             if sample.rank >> TIE_BREAK_BITS >= rank_min >> TIE_BREAK_BITS {
-                cold_bytes += cost_of(sample.entry).actual;
+                cold_bytes += bytes_of(sample.entry).actual;
                 samples.push(sample);
             }
         }
@@ -193,30 +193,35 @@ impl SlotTables {
         // In a small group the sample contains duplicates, so scale the victim count to the distinct keys.
         let count = (met * samples.len() / cold.max(1)).div_ceil(each);
         let (mut victims, mut freed) = (Vec::new(), 0);
-        for Sample { entry, .. } in samples.into_iter().take(count) {
+        for SampledKey { entry, .. } in samples.into_iter().take(count) {
             if freed >= bytes {
                 break;
             }
-            freed += cost_of(entry).actual;
+            freed += bytes_of(entry).actual;
             let victim = Victim { name: entry.name(), version: entry.meta().version };
-            victims.push((victim, cost_of(entry).actual));
+            victims.push((victim, bytes_of(entry).actual));
         }
         victims
     }
 
-    fn begin_sampling(&self) -> Option<RefMut<'_, Tracker>> {
+    fn begin_sampling(&self) -> Option<RefMut<'_, UsageTracker>> {
         self.protect_written_keys();
-        let mut uses = self.usage.as_deref()?.borrow_mut();
+        let mut uses = self.usage_tracker.as_deref()?.borrow_mut();
         if uses.samples_left == 0 {
-            uses.weights = self.slot_weights(uses.config.policy.is_volatile);
+            uses.slot_weights = self.slot_weights(uses.config.policy.is_volatile);
             // Refresh the weights before too many keys are replaced, because newly non-empty slots are not sampled.
             uses.samples_left =
-                uses.weights.last().map_or(0, |it| RECOUNT_COST_IN_SAMPLES.min(it.0 / 2));
+                uses.slot_weights.last().map_or(0, |it| RECOUNT_COST_IN_SAMPLES.min(it.0 / 2));
         }
         Some(uses)
     }
 
-    fn sample(&self, uses: &mut Tracker, now_ms: u64, is_open: Unlocked<'_>) -> Option<Sample<'_>> {
+    fn sample_key(
+        &self,
+        uses: &mut UsageTracker,
+        now_ms: u64,
+        is_open: UnlockedFilter<'_>,
+    ) -> Option<SampledKey<'_>> {
         const COLDNESS_LEVEL_MAX: u64 = u64::MAX >> TIE_BREAK_BITS;
         let (slot, position, entry) =
             self.random_evictable_key(uses).filter(|it| is_open(it.0, it.2.key()))?;
@@ -232,34 +237,35 @@ impl SlotTables {
             }
             Order::Random => (0, entry.hash() ^ now_ms.reverse_bits()),
         };
-        let level = match &uses.protected {
+        let level = match &uses.protected_keys {
             spared if spared.contains(slot, entry, now_ms) => 0,
             spared if spared.has_upload(slot, now_ms) => 1,
             _ => level.max(2),
         };
         let rank = level << TIE_BREAK_BITS | (chance % RANK_MIN);
-        Some(Sample { rank, coldness, location: (slot, position), entry })
+        Some(SampledKey { rank, coldness, location: (slot, position), entry })
     }
 
     /// Picks an evictable key, approximately uniformly at random.
     #[expect(clippy::cast_possible_truncation, reason = "any bits of a random number will do")]
-    fn random_evictable_key(&self, uses: &mut Tracker) -> Option<(Slot, usize, &Entry)> {
+    fn random_evictable_key(&self, uses: &mut UsageTracker) -> Option<(Slot, usize, &Entry)> {
         let is_volatile = uses.config.policy.is_volatile;
-        let &(total, _) = uses.weights.last()?;
-        let drawn = uses.random() % total;
-        let (_, slot) = uses.weights[uses.weights.partition_point(|&(end, _)| end <= drawn)];
+        let &(total, _) = uses.slot_weights.last()?;
+        let drawn = uses.next_random() % total;
+        let (_, slot) =
+            uses.slot_weights[uses.slot_weights.partition_point(|&(end, _)| end <= drawn)];
         let is_fit = |entry: &Entry| !entry.is_record() && (!is_volatile || entry.expiry() != 0);
         let found = self.table(slot).filter(|table| table.len() > 0 && self.serves(slot)).and_then(
             |table| {
                 let at = |position| {
                     Some((slot, position, table.entry(position).filter(|it| is_fit(it))?))
                 };
-                let tried =
-                    (0..RANDOM_PICK_TRIES).find_map(|_| at(uses.random() as usize % table.len()));
-                tried.or_else(|| at(table.random_expiring(uses.random())?))
+                let tried = (0..RANDOM_PICK_TRIES)
+                    .find_map(|_| at(uses.next_random() as usize % table.len()));
+                tried.or_else(|| at(table.random_expiring(uses.next_random())?))
             },
         );
-        // A miss indicates stale slot weights, so it brings their refresh closer.
+        // Finding no key suggests that the per-slot sampling weights are stale, so refresh them sooner.
         uses.samples_left = uses.samples_left.saturating_sub(if found.is_some() { 1 } else { 8 });
         found
     }
@@ -268,7 +274,7 @@ impl SlotTables {
         let mut total = 0;
         let weigh = |slot| {
             let table = self.table(slot).filter(|_| self.owns(slot))?;
-            let keys = table.len() as u64 - u64::from(table.totals().records);
+            let keys = table.len() as u64 - u64::from(table.totals().record_count);
             let keys = if is_volatile { keys.min(self.expiries.count_in_slot(slot)) } else { keys };
             total += keys;
             (keys > 0).then_some((total, slot))
@@ -295,7 +301,7 @@ impl SlotTables {
 }
 
 /// Sorts the samples coldest first, and removes duplicates.
-fn sort_coldest_first(samples: &mut Vec<Sample<'_>>) {
+fn sort_coldest_first(samples: &mut Vec<SampledKey<'_>>) {
     samples.sort_unstable_by_key(|it| {
         (Reverse((it.rank >> TIE_BREAK_BITS, it.coldness)), it.entry.meta().version, it.location)
     });

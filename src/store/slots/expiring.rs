@@ -9,7 +9,7 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::table::{Entry, Expiry, Location, Name};
 
 /// The number of hash fields that count as one key in the budget for removing expired data.
-const FIELDS_PER_KEY: usize = 4;
+const FIELDS_PER_BUDGET_KEY: usize = 4;
 
 /// Hiding expired data.
 impl SlotTables {
@@ -60,7 +60,7 @@ impl SlotTables {
     /// Returns the number of expired hash fields that are not yet removed. Such expiry changes a key but not its version.
     #[inline]
     pub fn expired_field_count(&self, slot: Slot, entry: &Entry) -> usize {
-        entry.expiring_hash().map_or(0, |hash| hash.count_due(self.slot_log_time_ms(slot)))
+        entry.expiring_hash().map_or(0, |hash| hash.count_expired(self.slot_log_time_ms(slot)))
     }
 
     /// Returns the latest passed and the earliest future deadline of an entry and its fields.
@@ -117,8 +117,9 @@ impl SlotTables {
             let first = self.first_to_expire().filter(|&(due, ..)| due <= self.context.now_ms);
             let Some((_, slot, row)) = first else { return };
             let row = row.or_else(|| self.table(slot)?.first_expiry()).expect("it has a first one");
-            let fields = self.remove_expiring(slot, row, keys_max.saturating_mul(FIELDS_PER_KEY));
-            keys_max -= fields.div_ceil(FIELDS_PER_KEY).max(1);
+            let fields =
+                self.remove_expiring(slot, row, keys_max.saturating_mul(FIELDS_PER_BUDGET_KEY));
+            keys_max -= fields.div_ceil(FIELDS_PER_BUDGET_KEY).max(1);
         }
     }
 

@@ -22,7 +22,7 @@ use crate::allocation::MemoryCost;
 use crate::collection::{SavedItems, UndoLog};
 use crate::effects::EventSavepoint;
 use crate::indexes::{DatabaseSizes, SlotExpiries};
-use crate::table::{Entry, Meta, Sums, Table, cost_of};
+use crate::table::{Entry, Meta, Table, Totals, bytes_of};
 
 /// The approximate memory overhead of an undo record, excluding the saved data.
 const RECORD_BYTES: u64 = 128;
@@ -34,7 +34,7 @@ const REUSED_CAPACITY_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct Journal {
     /// The totals to restore on undo. `None` while the journal is closed.
-    pub(super) baseline: Option<Baseline>,
+    pub(super) baseline: Option<SavedTotals>,
     pub(super) records: Vec<UndoRecord>,
     /// The slot and current position of each entry that is new or fully saved, and so needs no more undo records.
     pub(super) saved_entries: Set<(Slot, usize)>,
@@ -49,51 +49,38 @@ pub(super) struct Journal {
 }
 
 /// The group's totals at the start of a call or at a savepoint.
-pub(super) struct Baseline {
+pub(super) struct SavedTotals {
     /// The entry count, content hash, internal record count, watch mark count and expired key count.
     pub(super) totals: [u64; 5],
-    pub(super) bytes: MemoryCost,
+    pub(super) memory_bytes: MemoryCost,
     pub(super) change_count: usize,
-    pub(super) events: EventSavepoint,
+    pub(super) event_savepoint: EventSavepoint,
 }
 
 pub(super) struct UndoRecord {
     pub(super) slot: Slot,
     pub(super) position: usize,
-    /// The totals of the slot's table before the change.
-    pub(super) old_totals: Sums,
-    pub(super) step: Step,
+    pub(super) old_totals: Totals,
+    pub(super) step: Undo,
 }
 
 /// One change to a slot, with the data needed to undo it.
-pub(super) enum Step {
+pub(super) enum Undo {
     Inserted,
     Replaced(Entry),
     Removed(Entry),
-    /// Only version and expiry changed.
     MetaChanged(Meta),
-    Appended {
-        length: usize,
-        version: u64,
-    },
-    Overwritten {
-        offset: usize,
-        bytes: Box<[u8]>,
-        version: u64,
-    },
-    Edited {
-        undo_log: Box<UndoLog>,
-        version: u64,
-    },
+    Appended { length: usize, version: u64 },
+    Overwritten { offset: usize, bytes: Box<[u8]>, version: u64 },
+    Edited { undo_log: Box<UndoLog>, version: u64 },
     Cleared(Box<ClearedSlot>),
-    Offset(i64),
+    Clock(i64),
 }
 
-/// The former contents of a cleared slot.
 pub(super) struct ClearedSlot {
     pub(super) table: Table,
     pub(super) expiries: SlotExpiries,
-    pub(super) sizes: Option<Box<DatabaseSizes>>,
+    pub(super) database_sizes: Option<Box<DatabaseSizes>>,
     pub(super) breakdown: CategoryBytes,
 }
 
@@ -103,7 +90,6 @@ impl Journal {
         self.baseline.is_some()
     }
 
-    /// Returns whether a change to the entry at `position` in `slot` needs an undo record.
     #[inline]
     pub(super) fn needs_record(&self, slot: Slot, position: usize) -> bool {
         self.is_open() && !self.saved_entries.contains(&(slot, position))
@@ -136,16 +122,16 @@ impl Journal {
     }
 
     /// Adds the undo record for an upcoming change. `sums` are the table's totals before the change.
-    pub(super) fn add(&mut self, (slot, position): (Slot, usize), old_totals: Sums, step: Step) {
+    pub(super) fn add(&mut self, (slot, position): (Slot, usize), old_totals: Totals, step: Undo) {
         let held = match &step {
-            Step::Replaced(entry) | Step::Removed(entry) => cost_of(entry).new(self.rules),
-            Step::Overwritten { bytes, .. } => bytes.len() as u64,
-            Step::Edited { undo_log, .. } => undo_log.bytes(),
-            Step::Cleared(_) => old_totals.bytes.new(self.rules),
-            Step::Inserted | Step::MetaChanged(_) | Step::Appended { .. } | Step::Offset(_) => 0,
+            Undo::Replaced(entry) | Undo::Removed(entry) => bytes_of(entry).new(self.rules),
+            Undo::Overwritten { bytes, .. } => bytes.len() as u64,
+            Undo::Edited { undo_log, .. } => undo_log.bytes(),
+            Undo::Cleared(_) => old_totals.bytes.new(self.rules),
+            Undo::Inserted | Undo::MetaChanged(_) | Undo::Appended { .. } | Undo::Clock(_) => 0,
         };
         self.bytes += RECORD_BYTES + held;
-        if matches!(step, Step::Inserted | Step::Replaced(_)) {
+        if matches!(step, Undo::Inserted | Undo::Replaced(_)) {
             self.saved_entries.insert((slot, position));
         }
         self.records.push(UndoRecord { slot, position, old_totals, step });
@@ -156,7 +142,7 @@ impl Journal {
         &mut self,
         place @ (slot, _): (Slot, usize),
         last: usize,
-        sums: Sums,
+        sums: Totals,
         entry: Entry,
     ) {
         if !self.saved_items.is_empty() {
@@ -168,11 +154,11 @@ impl Journal {
             self.saved_entries.insert(place);
         }
         let entry = if is_covered { Entry::new(entry.name(), &[], Meta::default()) } else { entry };
-        self.add(place, sums, Step::Removed(entry));
+        self.add(place, sums, Undo::Removed(entry));
     }
 
     /// Stops recording, and returns the baseline and the undo records.
-    pub(super) fn close(&mut self) -> (Baseline, Vec<UndoRecord>) {
+    pub(super) fn close(&mut self) -> (SavedTotals, Vec<UndoRecord>) {
         self.forget_saved_entries();
         self.saved_entries.shrink_to(REUSED_CAPACITY_MAX);
         self.bytes = 0;

@@ -60,7 +60,7 @@ impl SlotTables {
 
     /// Returns the internal record that stores `lock`.
     pub fn lock_record(&self, lock: &Lock) -> Option<&Entry> {
-        self.live(lock.home_slot, Name::of_record(&lock.name))
+        self.live_entry(lock.home_slot, Name::of_record(&lock.name))
     }
 
     /// The milliseconds that are left of a lock's lease.

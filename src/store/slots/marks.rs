@@ -20,7 +20,7 @@ use sunstar_base::Slot;
 
 use super::tables::SlotTables;
 use crate::planted::{PlantedBug, is_planted};
-use crate::table::records::WATCH;
+use crate::table::records::WATCH_PREFIX;
 use crate::table::{Meta, Name};
 
 /// How long the record that tracks a watched absent key lives after the last `WATCH`, in milliseconds of log time.
@@ -35,9 +35,8 @@ pub struct WatchMark {
     pub command_position: u32,
 }
 
-/// Returns the name of the watch mark record for a key with this hash.
 fn mark_name(hash: u64) -> [u8; 9] {
-    let mut name = [WATCH; 9];
+    let mut name = [WATCH_PREFIX; 9];
     name[1..].copy_from_slice(&hash.to_le_bytes());
     name
 }
@@ -87,7 +86,7 @@ impl SlotTables {
     }
 
     fn load_mark(&self, slot: Slot, hash: u64) -> Option<MarkRecord> {
-        let entry = self.live(slot, Name::of_record(&mark_name(hash)))?;
+        let entry = self.live_entry(slot, Name::of_record(&mark_name(hash)))?;
         let (words, _) = entry.value().as_chunks();
         let &[command_position, watchers] = words else { return None };
         let [command_position, watchers] = [command_position, watchers].map(u32::from_le_bytes);

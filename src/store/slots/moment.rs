@@ -3,7 +3,7 @@
 use sunstar_base::Rules;
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 
-/// The version, time and rules of the log entry being applied.
+/// The key version, time and cluster version rules of the log entry being applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogContext {
     /// The version assigned to keys that the current log entry changes.

@@ -7,21 +7,21 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
+use super::page::{PAGE_COUNT, PAGE_SLOTS, Page, Pages};
 use super::tables::SlotTables;
 use crate::table::{Entry, REF_COUNTED_BYTES_MIN, Table};
 
 /// The number of parts in which a snapshot is measured and released.
-pub const SNAPSHOT_PAGES: usize = PAGES;
+pub const SNAPSHOT_PAGES: usize = PAGE_COUNT;
 
 /// The bounds on the blocks sampled per table. The target is one in 16 blocks, or one per 256 KiB if that is more.
 const SAMPLED_BLOCKS_RANGE: (usize, usize) = (4, 2_048);
 
 /// Tables with a smaller average entry size are not inspected per entry, because such entries share no storage.
-const SMALL_ENTRY_BYTES: u64 = ENTRY_BYTES + REF_COUNTED_BYTES_MIN as u64;
+const SMALL_ENTRY_BYTES: u64 = ENTRY_OVERHEAD + REF_COUNTED_BYTES_MIN as u64;
 
 /// The approximate memory overhead of an entry, excluding its key and value.
-const ENTRY_BYTES: u64 = 64;
+const ENTRY_OVERHEAD: u64 = 64;
 
 /// The memory retained only by a snapshot, for each page measured so far.
 #[derive(Debug, Default)]
@@ -45,13 +45,13 @@ impl RetainedMemory {
     /// Sets the retained bytes of one page.
     pub fn set(&mut self, page: usize, bytes: u64) {
         if bytes != self.page_bytes(page) {
-            self.by_page.resize(PAGES, 0);
+            self.by_page.resize(PAGE_COUNT, 0);
             self.bytes = self.bytes - std::mem::replace(&mut self.by_page[page], bytes) + bytes;
         }
     }
 
     /// Measures the snapshot's `pages` in `range` by comparing them with the live `tables`.
-    pub fn measure(&mut self, pages: &Pages, tables: &SlotTables, range: Range<usize>) {
+    pub fn measure_pages(&mut self, pages: &Pages, tables: &SlotTables, range: Range<usize>) {
         for number in range {
             let Some(old) = &pages[number] else { continue };
             let new = tables.page(number);
@@ -62,12 +62,13 @@ impl RetainedMemory {
 }
 
 fn retained_by_page(old: &Page, new: Option<&Page>) -> u64 {
-    let cost = |place| Some(unshared(old.table(place)?, new.and_then(|new| new.table(place))));
+    let cost =
+        |place| Some(unshared_bytes(old.table(place)?, new.and_then(|new| new.table(place))));
     (0..PAGE_SLOTS).filter_map(cost).sum()
 }
 
 /// Returns the memory of table `old` that is not shared with table `new`, in bytes.
-pub(crate) fn unshared(old: &Table, new: Option<&Table>) -> u64 {
+pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
     let Some(new) = new else { return old.totals().bytes.actual };
     let is_same = match (old, new) {
         (Table::Small(old), Table::Small(new)) => Rc::ptr_eq(old, new),
@@ -98,7 +99,8 @@ fn retained_by_block(old: &[Entry], table: &Table, number: usize) -> u64 {
     let copies = table.block(number);
     let cost = |(position, old): (usize, &Entry)| {
         let is_shared = copies.get(position).is_some_and(|copy| copy.shares_storage(old));
-        ENTRY_BYTES + if is_shared { 0 } else { old.len() as u64 + retained_by_nodes(old, table) }
+        ENTRY_OVERHEAD
+            + if is_shared { 0 } else { old.len() as u64 + retained_by_nodes(old, table) }
     };
     old.iter().enumerate().map(cost).sum()
 }

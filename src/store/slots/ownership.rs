@@ -18,8 +18,7 @@ use sunstar_base::{Index, Slot, SlotSet};
 
 use crate::encoding::content_hash;
 
-/// Seed of the hashes of slots' states.
-const SEED: u64 = 0x0f3a_94c1_57d2_6be8;
+const STATE_HASH_SEED: u64 = 0x0f3a_94c1_57d2_6be8;
 
 /// The ownership state of a slot in one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,13 +30,13 @@ pub enum SlotState {
     /// The slot is being handed to another group. Its data is complete and no longer changes.
     Frozen {
         /// The index of the log entry that froze the slot, which identifies this freeze.
-        index: Index,
+        log_index: Index,
     },
     /// The slot is migrating into this group, and its data may be incomplete.
     Arriving(Import),
 }
 
-/// The progress of an incoming slot migration. [`SlotPieces`](crate::apply_diff::SlotPieces) describes the rounds.
+/// The progress of an incoming slot migration. [`SlotPieces`](crate::transfer::SlotPieces) describes the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Import {
     /// The log index that started, and identifies, this migration. Chunks for another migration are rejected.
@@ -70,56 +69,56 @@ pub struct SlotCounts {
     pub arriving: u32,
 }
 
-/// The states of all slots.
+/// The ownership state of every slot in one group: served, frozen, arriving or absent.
 #[derive(Clone)]
 pub struct Ownership {
     /// A bitmap of the served slots, which every command and read checks.
-    served: SlotSet,
+    served_slots: SlotSet,
     /// The slots that are frozen or arriving. None of them is in `served`.
-    migrating: BTreeMap<Slot, SlotState>,
-    /// The sum of the hashes of all states; that of an absent slot is 0.
+    migrating_slots: BTreeMap<Slot, SlotState>,
+    /// The sum of the hashes of all slots' ownership states. An absent slot contributes 0.
     hash: u64,
 }
 
 impl Ownership {
     /// Creates a state in which exactly the slots in `served` are served.
-    pub fn new(served: &SlotSet) -> Self {
-        let (served, migrating) = (served.clone(), BTreeMap::new());
-        let hash = served.iter().map(|slot| hash_of_state(slot, SlotState::Served));
+    pub fn new(served_slots: &SlotSet) -> Self {
+        let (served_slots, migrating_slots) = (served_slots.clone(), BTreeMap::new());
+        let hash = served_slots.iter().map(|slot| hash_of_state(slot, SlotState::Served));
         let hash = hash.fold(0, u64::wrapping_add);
-        Self { served, migrating, hash }
+        Self { served_slots, migrating_slots, hash }
     }
 
     /// Creates a state that serves all slots, without computing its hash. For scratch tables.
     pub(super) fn all_served_unhashed() -> Self {
-        Self { served: SlotSet::full(), migrating: BTreeMap::new(), hash: 0 }
+        Self { served_slots: SlotSet::full(), migrating_slots: BTreeMap::new(), hash: 0 }
     }
 
-    /// Whether commands for the slot are executed here.
+    /// Returns whether this group executes commands for `slot`.
     #[inline]
     pub(crate) fn serves(&self, slot: Slot) -> bool {
-        self.served.contains(slot)
+        self.served_slots.contains(slot)
     }
 
-    /// The slot's state.
+    /// Returns the ownership state of `slot`.
     pub fn state(&self, slot: Slot) -> SlotState {
         if self.serves(slot) {
             return SlotState::Served;
         }
-        self.migrating.get(&slot).copied().unwrap_or(SlotState::Absent)
+        self.migrating_slots.get(&slot).copied().unwrap_or(SlotState::Absent)
     }
 
-    /// Gives the slot another state.
+    /// Sets the ownership state of `slot`.
     pub fn set(&mut self, slot: Slot, state: SlotState) {
         let old = hash_of_state(slot, self.state(slot));
         self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_of_state(slot, state));
-        self.served.remove(slot);
-        self.migrating.remove(&slot);
+        self.served_slots.remove(slot);
+        self.migrating_slots.remove(&slot);
         match state {
             SlotState::Absent => {}
-            SlotState::Served => self.served.insert(slot),
+            SlotState::Served => self.served_slots.insert(slot),
             SlotState::Frozen { .. } | SlotState::Arriving(_) => {
-                self.migrating.insert(slot, state);
+                self.migrating_slots.insert(slot, state);
             }
         }
     }
@@ -127,21 +126,21 @@ impl Ownership {
     /// Returns the number of slots in each state.
     pub fn counts(&self) -> SlotCounts {
         let frozen =
-            self.migrating.values().filter(|state| matches!(state, SlotState::Frozen { .. }));
+            self.migrating_slots.values().filter(|state| matches!(state, SlotState::Frozen { .. }));
         let frozen = u32::try_from(frozen.count()).expect("there are SLOT_COUNT slots");
-        let moving = u32::try_from(self.migrating.len()).expect("there are SLOT_COUNT slots");
+        let moving = u32::try_from(self.migrating_slots.len()).expect("there are SLOT_COUNT slots");
         SlotCounts { served: self.served_count(), frozen, arriving: moving - frozen }
     }
 
     /// The slots that are served.
-    pub const fn served(&self) -> &SlotSet {
-        &self.served
+    pub const fn served_slots(&self) -> &SlotSet {
+        &self.served_slots
     }
 
     /// How many slots are served.
     #[inline]
     pub fn served_count(&self) -> u32 {
-        self.served.len()
+        self.served_slots.len()
     }
 
     /// Returns the first and last slot of the first contiguous served range at or after `from`.
@@ -154,17 +153,17 @@ impl Ownership {
 
     /// The slots at or after `from` that are frozen or arriving, ascending.
     pub fn migrating_slots_from(&self, from: Slot) -> impl Iterator<Item = (Slot, SlotState)> {
-        self.migrating.range(from..).map(|(&slot, &state)| (slot, state))
+        self.migrating_slots.range(from..).map(|(&slot, &state)| (slot, state))
     }
 
-    /// A hash of all states.
+    /// Returns a hash of the ownership states of all slots.
     pub const fn hash(&self) -> u64 {
         self.hash
     }
 
     /// Recomputes the hash from the state of every slot.
     pub fn recomputed_hash(&self) -> u64 {
-        let served = self.served.iter().map(|slot| (slot, SlotState::Served));
+        let served = self.served_slots.iter().map(|slot| (slot, SlotState::Served));
         let all = served.chain(self.migrating_slots_from(Slot::default()));
         all.map(|(slot, state)| hash_of_state(slot, state)).fold(0, u64::wrapping_add)
     }
@@ -175,13 +174,13 @@ pub fn hash_of_state(slot: Slot, state: SlotState) -> u64 {
     let words = match state {
         SlotState::Absent => return 0,
         SlotState::Served => [1, 0, 0, 0],
-        SlotState::Frozen { index: since } => [2, since.0, 0, 0],
+        SlotState::Frozen { log_index: since } => [2, since.0, 0, 0],
         SlotState::Arriving(Import { id: since, next, hash, is_final, round_done }) => {
             let code = 3 | u64::from(is_final) << 8 | u64::from(round_done) << 9;
             [code, since.0, next, hash]
         }
     };
-    content_hash::of_words(SEED ^ u64::from(slot.number()), &words)
+    content_hash::of_words(STATE_HASH_SEED ^ u64::from(slot.number()), &words)
 }
 
 #[cfg(test)]
@@ -199,8 +198,8 @@ mod tests {
         let states = [
             SlotState::Absent,
             SlotState::Served,
-            SlotState::Frozen { index: Index(4) },
-            SlotState::Frozen { index: Index(5) },
+            SlotState::Frozen { log_index: Index(4) },
+            SlotState::Frozen { log_index: Index(5) },
             SlotState::Arriving(arrival),
             SlotState::Arriving(Import { id: Index(5), ..arrival }),
             SlotState::Arriving(Import { next: 1, ..arrival }),

@@ -10,7 +10,7 @@ use crate::table::{Entry, Table};
 pub const PAGE_SLOTS: usize = 64;
 
 /// The number of pages needed for all slots.
-pub const PAGES: usize = SLOT_COUNT as usize / PAGE_SLOTS;
+pub const PAGE_COUNT: usize = SLOT_COUNT as usize / PAGE_SLOTS;
 
 /// All pages of slot tables. A page that is `None` holds no keys.
 pub type Pages = Vec<Option<Rc<Page>>>;
@@ -20,26 +20,25 @@ pub type Pages = Vec<Option<Rc<Page>>>;
 pub struct Page {
     pub(super) tables: [Option<Table>; PAGE_SLOTS],
     /// For each slot, the version of the last log entry that removed one of its keys. Not replicated.
-    pub(super) last_removal: [u64; PAGE_SLOTS],
+    pub(super) removal_versions: [u64; PAGE_SLOTS],
 }
 
 impl Page {
     pub(super) const EMPTY: Self =
-        Self { tables: [const { None }; PAGE_SLOTS], last_removal: [0; PAGE_SLOTS] };
+        Self { tables: [const { None }; PAGE_SLOTS], removal_versions: [0; PAGE_SLOTS] };
 
-    /// The entry at `position` of the slot at `place` in this page.
+    /// Returns the entry at `position` in the table of this page's `place`th slot.
     #[inline]
     pub fn entry(&self, place: usize, position: usize) -> Option<&Entry> {
         self.tables[place].as_ref()?.entry(position)
     }
 
-    /// The table of the slot at `place` in this page.
+    /// Returns the table of this page's `place`th slot, if it has one.
     #[inline]
     pub const fn table(&self, place: usize) -> Option<&Table> {
         self.tables[place].as_ref()
     }
 
-    /// Returns the page's non-empty tables.
     pub(crate) fn into_tables(self) -> impl Iterator<Item = Table> {
         self.tables.into_iter().flatten()
     }

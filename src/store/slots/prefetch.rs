@@ -34,7 +34,7 @@ const ELEMENT_NAME_BYTES_MAX: usize = 256;
 
 /// How the prefetched keys will be accessed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Intent {
+pub enum Access {
     /// The keys will only be read.
     Read,
     /// The keys may be written, so reference counts and deadline indexes are prefetched too.
@@ -45,7 +45,7 @@ pub enum Intent {
 ///
 /// Each level is read in its own tight loop, so that all its loads fit in the CPU's out-of-order window.
 #[inline]
-pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], intent: Intent) {
+pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], intent: Access) {
     prefetch_calls(tables, keys, intent, &|_| &[]);
 }
 
@@ -55,15 +55,15 @@ pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], intent: Intent) {
 pub fn prefetch_calls<'c>(
     tables: &SlotTables,
     keys: &[Location],
-    intent: Intent,
+    intent: Access,
     call_at: &dyn Fn(usize) -> &'c [u8],
 ) {
     let mut found = [None; BATCH];
     for (found, at) in found.iter_mut().zip(keys) {
         *found = tables.table(at.slot).map(|table| (table, at.hash));
     }
-    load_words(&found, |(table, _)| table.len() ^ usize::from(table.totals().markers > 0));
-    if intent == Intent::Write {
+    load_words(&found, |(table, _)| table.len() ^ usize::from(table.totals().marker_count > 0));
+    if intent == Access::Write {
         black_box(keys.iter().fold(0, |sum, at| sum ^ tables.prefetch_slot_meta(at.slot)));
     }
     load_words(&found, |(table, _)| table.prefetch_headers());
@@ -72,7 +72,7 @@ pub fn prefetch_calls<'c>(
         found.map(|it| it.and_then(|(table, hash)| Some((table, table.likely_position(hash)?))));
     let entries = places.map(|it| it.and_then(|(table, position)| table.entry(position)));
     load_words(&entries, Entry::prefetch);
-    if intent == Intent::Write {
+    if intent == Access::Write {
         load_words(&places, |(table, position)| table.prefetch_block_meta(position));
     }
     load_cache_lines(&entries.map(|it| it.map(Entry::raw_bytes)));
@@ -81,20 +81,20 @@ pub fn prefetch_calls<'c>(
     if large.iter().any(Option::is_some) {
         load_words(&large, Large::len);
         load_cache_lines(&large.map(|it| it?.single_block_bytes()));
-        fetch_elements(&entries, intent, call_at);
+        prefetch_elements(&entries, intent, call_at);
     }
 }
 
 #[inline(never)]
-fn fetch_elements<'c>(
+fn prefetch_elements<'c>(
     entries: &[Option<&Entry>; BATCH],
-    intent: Intent,
+    intent: Access,
     call_at: &dyn Fn(usize) -> &'c [u8],
 ) {
     let guesses: [_; BATCH] = array::from_fn(|at| Guess::from_call(entries[at]?, call_at(at)));
     let mut by_name = guesses.map(|it| it?.collection.search_for(it?.name));
     prefetch_tree_paths(&mut by_name);
-    if intent == Intent::Write && guesses.iter().flatten().any(|it| it.score.is_some()) {
+    if intent == Access::Write && guesses.iter().flatten().any(|it| it.score.is_some()) {
         // A new score moves the member from one leaf of the index to another.
         let mut by_score = [None; 2 * BATCH];
         for (both, (guess, found)) in by_score.chunks_mut(2).zip(guesses.iter().zip(by_name)) {
@@ -116,7 +116,6 @@ fn prefetch_tree_paths(searches: &mut [Option<Search<'_>>]) {
     }
 }
 
-/// The collection element that a call probably accesses.
 #[derive(Clone, Copy)]
 struct Guess<'a> {
     collection: &'a Large,

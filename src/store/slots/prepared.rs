@@ -27,7 +27,7 @@ impl SlotTables {
     /// Whether any slot may be locked as a whole.
     #[inline]
     pub const fn has_locked_slots(&self) -> bool {
-        self.prepared_txns.has_prepared_slots() || self.slot_locks.has_any()
+        self.prepared_txns.has_prepared_slots() || self.slot_locks.has_locks()
     }
 
     /// Returns whether this group owns all slots, even if some are locked.
@@ -43,7 +43,7 @@ impl SlotTables {
     /// Returns whether a transaction or pipeline has locked any of `slots` individually, not as part of a range.
     pub fn has_locked_slot_in(&self, slots: &RangeInclusive<Slot>) -> bool {
         self.prepared_txns.has_single_slot_prepare(slots)
-            || self.slot_locks.has_any()
+            || self.slot_locks.has_locks()
                 && (slots.start().number()..=slots.end().number())
                     .filter_map(Slot::new)
                     .any(|slot| self.is_involved_in_slot_lock(slot))
@@ -51,8 +51,8 @@ impl SlotTables {
 
     /// Returns all prepare and decision records, even of migrating slots, as (slots, is a prepare, record).
     pub fn unfinished_records(&self) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
-        let of_slots = self.prepared_txns.unfinished().filter_map(|(slots, name)| {
-            let record = self.live(*slots.start(), Name::of_record(&name))?;
+        let of_slots = self.prepared_txns.unfinished_records().filter_map(|(slots, name)| {
+            let record = self.live_entry(*slots.start(), Name::of_record(&name))?;
             Some((slots, name[0] == PREPARE, record))
         });
         let locks = self.locks.all().filter(|lock| lock.kind == LockKind::Prepared);

@@ -18,7 +18,7 @@ pub struct Reclaimer {
 impl Reclaimer {
     /// Queues all of a group's keys for freeing, including those of its dropped slots.
     pub fn add_tables(&mut self, tables: SlotTables) {
-        self.tables.append(tables.discarded);
+        self.tables.append(tables.discarded_tables);
         self.add_pages(tables.pages);
     }
 
@@ -54,7 +54,7 @@ impl Reclaimer {
         pages + self.tables.keys()
     }
 
-    /// Whether everything is freed.
+    /// Returns whether all queued pages and tables have been freed.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.pages.is_empty() && self.tables.is_empty()

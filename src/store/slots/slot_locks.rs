@@ -1,4 +1,4 @@
-//! Which slots and keys pipelines of cluster version 4 have locked, and which call may pass a slot lock.
+//! Queries on the slot locks that pipelines take under cluster version 4, and on which call may bypass them.
 
 use sunstar_base::Slot;
 use sunstar_base::locked_key::LockedKey;
@@ -10,38 +10,41 @@ use crate::table::Name;
 impl SlotTables {
     /// Returns whether an active pipeline slot lock covers `slot`.
     pub fn has_slot_lock(&self, slot: Slot) -> bool {
-        self.slot_locks.all.iter().any(|lock| lock.slots.contains(slot) && self.is_held(lock))
+        self.slot_locks.locks.iter().any(|lock| lock.slots.contains(slot) && self.is_active(lock))
     }
 
     /// Returns whether an active pipeline slot lock may cover `key`.
     pub fn is_key_in_slot_lock(&self, key: LockedKey) -> bool {
         let has_it = |it: &SlotLock| it.slots.contains(key.slot()) && key.meets(&it.keys);
-        self.slot_locks.all.iter().any(|lock| has_it(lock) && self.is_held(lock))
+        self.slot_locks.locks.iter().any(|lock| has_it(lock) && self.is_active(lock))
     }
 
     /// Revokes the running call's access to its locked slot if a second slot lock also covers that slot.
     #[inline]
     pub fn revoke_access_if_shared(&self) {
         if let Some(slot) = self.accessible_locked_slot() {
-            let mut slot_locks =
-                self.slot_locks.all.iter().filter(|it| it.slots.contains(slot) && self.is_held(it));
+            let mut slot_locks = self
+                .slot_locks
+                .locks
+                .iter()
+                .filter(|it| it.slots.contains(slot) && self.is_active(it));
             if slot_locks.nth(1).is_some() {
                 self.revoke_slot_access();
             }
         }
     }
 
-    /// Whether the slot is locked, or has the record of a slot lock.
+    /// Returns whether an active pipeline slot lock covers `slot` or is stored in it.
     pub fn is_involved_in_slot_lock(&self, slot: Slot) -> bool {
         self.has_slot_lock(slot)
-            || self.slot_locks.all.iter().any(|it| it.home_slot == slot && self.is_held(it))
+            || self.slot_locks.locks.iter().any(|it| it.home_slot == slot && self.is_active(it))
     }
 
     /// Lets the running call access `slot` if the slot lock `nonce` covers it. Returns whether it does.
     pub fn grant_access_by_lock(&self, nonce: u64, slot: Slot) -> bool {
         let is_own =
-            |it: &SlotLock| it.nonce == nonce && it.slots.contains(slot) && self.is_held(it);
-        let has_it = self.slot_locks.all.iter().any(is_own);
+            |it: &SlotLock| it.nonce == nonce && it.slots.contains(slot) && self.is_active(it);
+        let has_it = self.slot_locks.locks.iter().any(is_own);
         self.slot_locks.accessible_slot.set(has_it.then_some(slot));
         has_it
     }
@@ -67,20 +70,20 @@ impl SlotTables {
     /// Returns the record name of the slot lock `nonce`, if it is stored in slot `keeper`.
     pub fn name_of_slot_lock(&self, nonce: u64, keeper: Slot) -> Option<Vec<u8>> {
         let lock =
-            self.slot_locks.all.iter().find(|it| it.nonce == nonce && it.home_slot == keeper)?;
+            self.slot_locks.locks.iter().find(|it| it.nonce == nonce && it.home_slot == keeper)?;
         Some(lock.name.clone())
     }
 
     /// Returns the nonces of the active slot locks.
     pub fn slot_lock_nonces(&self) -> impl Iterator<Item = u64> {
-        self.slot_locks.all.iter().filter(|it| self.is_held(it)).map(|it| it.nonce)
+        self.slot_locks.locks.iter().filter(|it| self.is_active(it)).map(|it| it.nonce)
     }
 
     /// Renews the lease of the slot lock `nonce` on `slot` to `lease_ms`, if less than half of that remains.
     pub fn renew_slot_lock(&mut self, nonce: u64, slot: Slot, lease_ms: u64) {
         let is_short = |it: &&SlotLock| it.expiry < self.now_ms(it.home_slot) + lease_ms / 2;
         let own =
-            self.slot_locks.all.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));
+            self.slot_locks.locks.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));
         if let Some(lock) = own.filter(is_short) {
             let (keeper, name) = (lock.home_slot, lock.name.clone());
             let expiry = self.now_ms(keeper) + lease_ms;
@@ -88,7 +91,7 @@ impl SlotTables {
         }
     }
 
-    fn is_held(&self, lock: &SlotLock) -> bool {
+    fn is_active(&self, lock: &SlotLock) -> bool {
         self.is_lock_active(lock.home_slot, lock.expiry)
     }
 }

@@ -9,10 +9,10 @@ use sunstar_base::Slot;
 
 use crate::table::Entry;
 
-/// How long a key is protected from eviction. A command that still waits or reads renews this well in advance.
+/// How long a key is protected from eviction. A waiting or reading command renews the protection well in advance.
 const PROTECTION_MS: u64 = 2_000;
 
-/// A key list is purged of duplicates and expired keys once it has doubled and grown by this many more.
+/// A list of protected keys is purged of duplicates and expired keys at twice its last purged length plus this.
 const SWEEP_SLACK_KEYS: usize = 4_096;
 
 /// The total size of the protected keys is cached for one millisecond per this many keys, since summing is slow.
@@ -34,7 +34,7 @@ pub(super) struct ProtectedKeys {
     /// The slot of a call that is being uploaded in chunks, and whose keys are therefore unknown.
     upload_slot: Option<(Slot, u64)>,
     /// The recent log entry that added the most data.
-    largest: ProtectedWrite,
+    largest_write: ProtectedWrite,
     /// The size of the user data after the previous log entry.
     data_bytes: Option<u64>,
 }
@@ -66,7 +66,7 @@ impl ProtectedKeys {
 
     pub(super) fn contains(&self, slot: Slot, entry: &Entry, now_ms: u64) -> bool {
         let named = || self.keys.get(&(slot, entry.hash()));
-        entry.meta().version == self.largest.version && now_ms < self.largest.until_ms
+        entry.meta().version == self.largest_write.version && now_ms < self.largest_write.until_ms
             || !self.keys.is_empty() && named().is_some_and(|&until_ms| now_ms < until_ms)
     }
 
@@ -96,8 +96,11 @@ impl ProtectedKeys {
     /// Tracks the largest recent write. `bytes` is the size of the user data after the log entry `version`.
     pub(super) fn record_write(&mut self, version: u64, bytes: u64, now_ms: u64) {
         let growth = bytes.saturating_sub(self.data_bytes.replace(bytes).unwrap_or(bytes));
-        if growth > 0 && (growth >= self.largest.growth || now_ms >= self.largest.until_ms) {
-            self.largest = ProtectedWrite { version, growth, until_ms: now_ms + PROTECTION_MS };
+        if growth > 0
+            && (growth >= self.largest_write.growth || now_ms >= self.largest_write.until_ms)
+        {
+            self.largest_write =
+                ProtectedWrite { version, growth, until_ms: now_ms + PROTECTION_MS };
         }
     }
 

@@ -14,17 +14,17 @@ use sunstar_meter as meter;
 
 use super::breakdown::MemoryBreakdown;
 use super::discarded::{DiscardedTables, EAGER_FREE_KEYS_MAX};
-use super::journal::{ClearedSlot, Journal, Step};
+use super::journal::{ClearedSlot, Journal, Undo};
 use super::moment::LogContext;
 use super::ownership::Ownership;
-use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
-use super::uses::Tracker;
+use super::page::{PAGE_COUNT, PAGE_SLOTS, Page, Pages};
+use super::uses::UsageTracker;
 use crate::allocation::MemoryCost;
 use crate::effects::{EventRecorder, KeyChangeLog};
 use crate::indexes::{
     ClockOffsets, Databases, Expiries, LockIndex, PreparedTxnIndex, SlotLockIndex,
 };
-use crate::table::{Deadlines, Entry, Location, Name, Sums, Table, scan_rank};
+use crate::table::{Deadlines, Entry, Location, Name, Table, Totals, scan_rank};
 
 /// The maximum number of slots, and of keys per slot, sampled for the average TTL.
 const TTL_SAMPLES_MAX: usize = 16;
@@ -42,21 +42,20 @@ pub(super) struct ReadClock {
 pub struct SlotTables {
     /// The pages of slot tables. The length is always `PAGES`.
     pub(super) pages: Pages,
-    /// The states of all slots; those that are absent are empty.
+    /// The ownership state of every slot. A slot in the `Absent` state has no keys.
     pub(super) ownership: Rc<Ownership>,
     /// The number of entries in all tables, including internal records.
-    pub(super) entries: u64,
+    pub(super) entry_count: u64,
     /// The memory estimate of all entries (see `footprint`), which depends only on their content.
-    pub(super) bytes: MemoryCost,
+    pub(super) memory_bytes: MemoryCost,
     /// A running memory count under cluster versions 1 to 3. Only its differences within a call are meaningful.
     pub(super) v3_memory_bytes: i64,
-    /// The sum of the hashes of all entries, each under its name: equal content, equal sum, whatever the
-    /// order.
+    /// The content hash: the sum of all entries' hashes, each seeded by its name. Independent of entry order.
     pub(super) hash: u64,
     /// The number of internal records, which are entries that are not user keys.
-    pub(super) records: u64,
+    pub(super) record_count: u64,
     /// The number of internal records that are markers, such as the watch marks of absent keys.
-    pub(super) markers: u64,
+    pub(super) marker_count: u64,
     /// The share of `bytes` used by internal records and by expiring keys.
     pub(super) breakdown: MemoryBreakdown,
     /// The expiry index, derived from the entries.
@@ -67,23 +66,23 @@ pub struct SlotTables {
     pub(super) slot_locks: SlotLockIndex,
     /// The version of the last log entry that may have removed keys without updating `last_removal`. Not replicated.
     last_bulk_removal: u64,
-    /// The version, time and rules of the log entry being applied.
+    /// The key version, time and cluster version rules of the log entry being applied.
     pub(super) context: LogContext,
     /// The clock of the current read. Not replicated.
     pub(super) read_clock: ReadClock,
     /// Dropped tables and values that are not freed yet. Not replicated.
-    pub(super) discarded: DiscardedTables,
+    pub(super) discarded_tables: DiscardedTables,
     pub(super) journal: Journal,
     /// The changed keys, if they are tracked for cache invalidation. Not replicated.
-    pub(super) changes: Option<Box<KeyChangeLog>>,
+    pub(super) key_changes: Option<Box<KeyChangeLog>>,
     /// The queue of pub/sub events. Not replicated.
-    pub(super) recorder: EventRecorder,
+    pub(super) event_recorder: EventRecorder,
     /// The number of keys expired since the last `take_expired_count`. Not replicated.
     pub(super) expired: u64,
     /// The number of keys evicted since the last `take_evicted_count`. Not replicated.
     pub(super) evicted_count: u64,
     /// The LRU or LFU access statistics, present while eviction is enabled. Not replicated.
-    pub(super) usage: Option<Box<RefCell<Tracker>>>,
+    pub(super) usage_tracker: Option<Box<RefCell<UsageTracker>>>,
 }
 
 /// A type that provides a group's current tables, such as its state machine.
@@ -96,14 +95,14 @@ impl SlotTables {
     /// Creates empty tables with the given slot ownership.
     pub fn new(ownership: Ownership) -> Self {
         Self {
-            pages: vec![None; PAGES],
+            pages: vec![None; PAGE_COUNT],
             ownership: Rc::new(ownership),
-            entries: 0,
-            bytes: MemoryCost::default(),
+            entry_count: 0,
+            memory_bytes: MemoryCost::default(),
             v3_memory_bytes: 0,
             hash: 0,
-            records: 0,
-            markers: 0,
+            record_count: 0,
+            marker_count: 0,
             breakdown: MemoryBreakdown::default(),
             expiries: Expiries::default(),
             databases: Databases::default(),
@@ -113,13 +112,13 @@ impl SlotTables {
             last_bulk_removal: 0,
             context: LogContext::default(),
             read_clock: ReadClock::default(),
-            discarded: DiscardedTables::default(),
+            discarded_tables: DiscardedTables::default(),
             journal: Journal::default(),
-            changes: None,
-            recorder: EventRecorder::default(),
+            key_changes: None,
+            event_recorder: EventRecorder::default(),
             expired: 0,
             evicted_count: 0,
-            usage: None,
+            usage_tracker: None,
         }
     }
 
@@ -136,11 +135,11 @@ impl SlotTables {
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
-            pages: self.share_pages(),
-            entries: self.entries,
-            bytes: self.bytes,
-            records: self.records,
-            markers: self.markers,
+            pages: self.snapshot_pages(),
+            entry_count: self.entry_count,
+            memory_bytes: self.memory_bytes,
+            record_count: self.record_count,
+            marker_count: self.marker_count,
             breakdown: MemoryBreakdown::disabled(),
             expiries: Expiries::disabled(self.offsets().clone()),
             databases: self.databases.clone(),
@@ -160,7 +159,7 @@ impl SlotTables {
         self.context.wall_offset_ms.saturating_sub(self.offsets().get(slot))
     }
 
-    /// How far the time of each slot is ahead of the group's.
+    /// Returns the offset of each slot's clock from the group's log time.
     #[inline]
     pub const fn offsets(&self) -> &ClockOffsets {
         self.expiries.clock_offsets()
@@ -169,7 +168,7 @@ impl SlotTables {
     /// Sets the slot's clock to run `offset` milliseconds ahead of the group's log time.
     pub fn set_clock_offset(&mut self, slot: Slot, offset: i64) {
         if self.journal.is_open() {
-            self.journal.add((slot, 0), Sums::default(), Step::Offset(self.offsets().get(slot)));
+            self.journal.add((slot, 0), Totals::default(), Undo::Clock(self.offsets().get(slot)));
         }
         self.expiries.set_clock_offset(slot, offset);
     }
@@ -194,32 +193,32 @@ impl SlotTables {
         counts
     }
 
-    /// The time of the current read, or else the log's, in milliseconds.
+    /// Returns the current read's time, or log time if that is later, in milliseconds.
     #[inline]
     pub fn read_time_ms(&self) -> u64 {
         self.context.now_ms.max(self.read_clock.now_ms.get())
     }
 
-    /// Sets the clock for reads to `now_ms` until [`Self::end_reading`] is called.
+    /// Sets the clock for reads to `now_ms` until [`Self::reset_read_clock`] is called.
     #[inline]
-    pub fn begin_reading(&self, now_ms: u64) {
+    pub fn set_read_clock(&self, now_ms: u64) {
         self.read_clock.now_ms.set(now_ms);
     }
 
     /// Ends a read. Returns the latest deadline that it saw pass on its own clock but not yet in the log, or 0.
     #[inline]
-    pub fn end_reading(&self) -> u64 {
+    pub fn reset_read_clock(&self) -> u64 {
         self.read_clock.now_ms.set(0);
         self.read_clock.unlogged_expiry.take()
     }
 
-    /// Returns the version, time and rules of the log entry being applied.
+    /// Returns the key version, time and cluster version rules of the log entry being applied.
     #[inline]
     pub const fn context(&self) -> LogContext {
         self.context
     }
 
-    /// Sets the version, time and rules for subsequent operations.
+    /// Sets the key version, log time and cluster version rules for subsequent operations.
     #[inline]
     pub const fn set_log_context(&mut self, moment: LogContext) {
         self.context = moment;
@@ -227,34 +226,34 @@ impl SlotTables {
 
     /// Returns the queue of pub/sub events.
     #[inline]
-    pub const fn recorder(&self) -> &EventRecorder {
-        &self.recorder
+    pub const fn event_recorder(&self) -> &EventRecorder {
+        &self.event_recorder
     }
 
     /// Returns the queue of pub/sub events, for adding or taking events.
     #[inline]
-    pub const fn recorder_mut(&mut self) -> &mut EventRecorder {
-        &mut self.recorder
+    pub const fn events_mut(&mut self) -> &mut EventRecorder {
+        &mut self.event_recorder
     }
 
     /// Starts tracking changed keys. Returns whether tracking was previously off.
     #[inline]
     pub fn track_changes(&mut self) -> bool {
-        let is_new = self.changes.is_none();
-        self.changes.get_or_insert_default();
+        let is_new = self.key_changes.is_none();
+        self.key_changes.get_or_insert_default();
         is_new
     }
 
     /// Stops tracking changed keys.
     #[inline]
     pub fn untrack_changes(&mut self) {
-        self.changes = None;
+        self.key_changes = None;
     }
 
     /// Returns the changed keys, if they are tracked.
     #[inline]
-    pub fn changes_mut(&mut self) -> Option<&mut KeyChangeLog> {
-        self.changes.as_deref_mut()
+    pub fn key_changes_mut(&mut self) -> Option<&mut KeyChangeLog> {
+        self.key_changes.as_deref_mut()
     }
 
     /// Returns the number of keys removed by expiry since the last call.
@@ -263,7 +262,7 @@ impl SlotTables {
         std::mem::take(&mut self.expired)
     }
 
-    /// Whether commands for `slot` are executed here.
+    /// Returns whether this group currently executes commands for `slot`.
     #[inline]
     pub fn serves(&self, slot: Slot) -> bool {
         self.owns(slot) && !self.is_slot_locked(slot)
@@ -282,9 +281,9 @@ impl SlotTables {
     }
 
     /// Returns the version of the last removal of a single key from `slot`. See also [`Self::last_purge`].
-    pub fn last_removal(&self, slot: Slot) -> u64 {
+    pub fn last_removal_version(&self, slot: Slot) -> u64 {
         let page = self.page(slot.position() / PAGE_SLOTS);
-        page.map_or(0, |page| page.last_removal[slot.position() % PAGE_SLOTS])
+        page.map_or(0, |page| page.removal_versions[slot.position() % PAGE_SLOTS])
     }
 
     /// Returns the version of the last log entry that may have removed keys without updating [`Self::last_removal`].
@@ -300,7 +299,7 @@ impl SlotTables {
     /// Updates the database and lock indexes for an entry's `[old, new]` deadlines. `None` means absent.
     #[inline]
     pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, change: [Option<Deadlines>; 2]) {
-        let expiries = change.map(|it| it.map(|it| it.key));
+        let expiries = change.map(|it| it.map(|it| it.expiry));
         self.databases.update(slot, name, expiries);
         if name.is_record {
             self.prepared_txns.update(slot, name, expiries[1].is_some());
@@ -312,15 +311,15 @@ impl SlotTables {
     /// Updates the expiry index for a changed entry. The slot's table must already reflect the change.
     #[inline]
     pub(super) fn index_ttl(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
-        if old.key | old.field | new.key | new.field != 0 {
+        if old.expiry | old.first_field | new.expiry | new.first_field != 0 {
             self.update_expiries_slow(slot, is_record, [old, new]);
         }
     }
 
     #[inline(never)]
     fn update_expiries_slow(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
-        if (old.key == 0) != (new.key == 0) && !is_record {
-            self.expiries.update_key_count(slot, new.key != 0);
+        if (old.expiry == 0) != (new.expiry == 0) && !is_record {
+            self.expiries.update_key_count(slot, new.expiry != 0);
         }
         if old.earliest() != new.earliest() {
             let first_left = || table_in(&self.pages, slot).map_or(0, Table::first_deadline);
@@ -328,7 +327,7 @@ impl SlotTables {
         }
     }
 
-    /// The states of all slots.
+    /// Returns the ownership state of every slot.
     #[inline]
     pub fn ownership(&self) -> &Ownership {
         &self.ownership
@@ -349,25 +348,25 @@ impl SlotTables {
     /// Returns the number of entries, including internal records and expired keys that are not yet removed.
     #[inline]
     pub const fn entry_count(&self) -> u64 {
-        self.entries
+        self.entry_count
     }
 
     /// Returns the number of internal records, which are entries that are not user keys.
     #[inline]
     pub const fn record_count(&self) -> u64 {
-        self.records
+        self.record_count
     }
 
     /// Returns the number of internal records that are markers, such as the watch marks of absent keys.
     #[inline]
-    pub const fn markers(&self) -> u64 {
-        self.markers
+    pub const fn marker_count(&self) -> u64 {
+        self.marker_count
     }
 
     /// Returns the number of keys that have an expiry.
     #[inline]
     pub const fn expiring_keys(&self) -> u64 {
-        self.expiries.count()
+        self.expiries.key_count()
     }
 
     /// Estimates the average TTL of expiring keys in milliseconds, from equal-sized samples of a few slots.
@@ -381,7 +380,7 @@ impl SlotTables {
             let keys = places.filter_map(|place| table.entry(place)).filter(|it| !it.is_record());
             let mut expiries: Vec<u64> =
                 keys.filter_map(|entry| self.expires_at(slot, entry)).collect();
-            if expiries.is_empty() && table.totals().records == 0 {
+            if expiries.is_empty() && table.totals().record_count == 0 {
                 expiries.push(first);
             }
             let left = expiries.iter().map(|expiry| expiry.saturating_sub(self.context.now_ms));
@@ -393,8 +392,8 @@ impl SlotTables {
 
     /// Returns the memory estimate of all entries under the current cluster version.
     #[inline]
-    pub const fn bytes(&self) -> u64 {
-        self.bytes.new(self.context.rules)
+    pub const fn memory(&self) -> u64 {
+        self.memory_bytes.new(self.context.rules)
     }
 
     /// Returns a running memory count under cluster versions 1 to 3. Only differences between readings are meaningful.
@@ -413,7 +412,7 @@ impl SlotTables {
     }
 
     /// Returns a copy-on-write snapshot of all pages, which later writes do not affect.
-    pub fn share_pages(&self) -> Pages {
+    pub fn snapshot_pages(&self) -> Pages {
         self.pages.clone()
     }
 
@@ -429,7 +428,7 @@ impl SlotTables {
 
     /// Returns a slot's size and hash totals, and its number of entries.
     #[inline]
-    pub fn slot_sums(&self, slot: Slot) -> (Sums, usize) {
+    pub fn slot_totals(&self, slot: Slot) -> (Totals, usize) {
         self.table(slot).map_or_else(Default::default, |table| (table.totals(), table.len()))
     }
 
@@ -492,33 +491,35 @@ impl SlotTables {
         self.prepared_txns.clear(slot);
         self.locks.clear(slot);
         self.slot_locks.clear(slot);
-        if let Some(uses) = &mut self.usage {
+        if let Some(uses) = &mut self.usage_tracker {
             uses.get_mut().clear(slot);
         }
         if self.owns(slot)
-            && let Some(changes) = &mut self.changes
+            && let Some(changes) = &mut self.key_changes
         {
             changes.invalidate_all();
         }
         let table = self.table_option_mut(slot).take().expect("looked at above");
-        let sums @ Sums { bytes, content_hash, records, markers } = table.totals();
-        self.entries -= table.len() as u64;
-        self.records -= u64::from(records);
-        self.markers -= u64::from(markers);
-        let (expiries, sizes) = (self.expiries.clear(slot), self.databases.clear(slot, &table));
-        self.bytes = self.bytes - bytes;
+        let sums @ Totals { bytes, content_hash, record_count, marker_count } = table.totals();
+        self.entry_count -= table.len() as u64;
+        self.record_count -= u64::from(record_count);
+        self.marker_count -= u64::from(marker_count);
+        let (expiries, database_sizes) =
+            (self.expiries.clear(slot), self.databases.clear(slot, &table));
+        self.memory_bytes = self.memory_bytes - bytes;
         self.replace_hash(content_hash, 0);
-        let cleared = ClearedSlot { table, expiries, sizes, breakdown: self.breakdown.clear(slot) };
+        let cleared =
+            ClearedSlot { table, expiries, database_sizes, breakdown: self.breakdown.clear(slot) };
         if self.journal.is_open() {
-            self.journal.add((slot, 0), sums, Step::Cleared(Box::new(cleared)));
+            self.journal.add((slot, 0), sums, Undo::Cleared(Box::new(cleared)));
         } else {
-            self.discard(cleared);
+            self.discard_cleared_slot(cleared);
         }
     }
 
-    pub(super) fn discard(&mut self, ClearedSlot { table, .. }: ClearedSlot) {
+    pub(super) fn discard_cleared_slot(&mut self, ClearedSlot { table, .. }: ClearedSlot) {
         meter::tick(10 * table.len().min(EAGER_FREE_KEYS_MAX) as u64);
-        self.discarded.push(table);
+        self.discarded_tables.push(table);
     }
 
     /// Removes a slot's internal records. Only used by a planted bug.
@@ -532,18 +533,18 @@ impl SlotTables {
 
     /// Frees about `keys_max` keys of dropped slots. Returns whether more can be freed now.
     pub fn reclaim(&mut self, keys_max: usize) -> bool {
-        self.discarded.free(keys_max)
+        self.discarded_tables.free(keys_max)
     }
 
     /// Frees discarded values in proportion to the work of the current call. To be called after each command.
     #[inline]
     pub fn reclaim_after_command(&mut self) {
-        self.discarded.free_proportionally();
+        self.discarded_tables.free_proportionally();
     }
 
     /// Returns the number of discarded keys and subtrees that are not freed yet.
     pub fn unreclaimed_keys(&self) -> usize {
-        self.discarded.keys() + self.discarded.subtree_count()
+        self.discarded_tables.keys() + self.discarded_tables.subtree_count()
     }
 
     /// All entries, slot by slot, in their tables' order.
@@ -557,11 +558,11 @@ impl SlotTables {
 
     /// Returns the entry for `name`, unless it is absent or expired.
     #[inline]
-    pub fn live(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
+    pub fn live_entry(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
         self.live_entry_at(Location { slot, hash: name.hash() }, name)
     }
 
-    /// Like `live`, with a precomputed slot and hash.
+    /// Like `live_entry`, with a precomputed slot and hash.
     #[inline]
     pub fn live_entry_at(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
         self.stored_entry_at(at, name).filter(|entry| !self.is_expired(at.slot, entry))
@@ -570,12 +571,11 @@ impl SlotTables {
     /// Returns the entry for `name`, even if it has expired.
     #[inline]
     pub(super) fn stored_entry_at(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
-        let (at, name) = self.locate(at, name);
+        let (at, name) = self.stored_location(at, name);
         let table = self.table(at.slot)?;
         table.entry(table.find(at.hash, name)?)
     }
 
-    /// Returns the table of `slot`, if it has one.
     #[inline]
     pub(crate) fn table(&self, slot: Slot) -> Option<&Table> {
         table_in(&self.pages, slot)

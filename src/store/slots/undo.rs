@@ -5,14 +5,14 @@ use std::mem;
 use sunstar_meter as meter;
 
 use super::breakdown::CategoryBytes;
-use super::journal::{Baseline, ClearedSlot, Step, UndoRecord};
+use super::journal::{ClearedSlot, SavedTotals, Undo, UndoRecord};
 use super::tables::SlotTables;
 use crate::planted::{PlantedBug, is_planted};
 use crate::table::{Deadlines, Entry};
 
 /// A point within a call to which its changes can be rolled back.
 pub struct Savepoint {
-    baseline: Baseline,
+    baseline: SavedTotals,
     record_count: usize,
     journal_bytes: u64,
 }
@@ -24,18 +24,24 @@ impl SlotTables {
         let start = self.baseline();
         assert!(self.journal.baseline.replace(start).is_none(), "calls do not nest");
         self.journal.rules = self.context.rules;
-        if let Some(uses) = &mut self.usage {
-            uses.get_mut().protected.begin_call();
+        if let Some(uses) = &mut self.usage_tracker {
+            uses.get_mut().protected_keys.begin_call();
         }
     }
 
     #[inline]
-    fn baseline(&self) -> Baseline {
-        Baseline {
-            totals: [self.entries, self.hash, self.records, self.markers, self.expired],
-            bytes: self.bytes,
-            change_count: self.changes.as_ref().map_or(0, |changes| changes.position()),
-            events: self.recorder.mark(),
+    fn baseline(&self) -> SavedTotals {
+        SavedTotals {
+            totals: [
+                self.entry_count,
+                self.hash,
+                self.record_count,
+                self.marker_count,
+                self.expired,
+            ],
+            memory_bytes: self.memory_bytes,
+            change_count: self.key_changes.as_ref().map_or(0, |changes| changes.position()),
+            event_savepoint: self.event_recorder.savepoint(),
         }
     }
 
@@ -72,8 +78,8 @@ impl SlotTables {
         for record in records.drain(..) {
             meter::tick(10);
             match record.step {
-                Step::Cleared(cleared) => self.discard(*cleared),
-                Step::Edited { mut undo_log, .. } => {
+                Undo::Cleared(cleared) => self.discard_cleared_slot(*cleared),
+                Undo::Edited { mut undo_log, .. } => {
                     undo_log.clear();
                     self.journal.spare_undo_log = Some(undo_log);
                 }
@@ -93,39 +99,40 @@ impl SlotTables {
         self.journal.recycle_records(records);
     }
 
-    fn undo_records(&mut self, records: &mut Vec<UndoRecord>, start: &Baseline) {
+    fn undo_records(&mut self, records: &mut Vec<UndoRecord>, start: &SavedTotals) {
         for record in records.drain(..).rev() {
             meter::tick(80);
             self.undo_record(record);
         }
-        [self.entries, self.hash, self.records, self.markers, self.expired] = start.totals;
-        self.bytes = start.bytes;
-        if let Some(changes) = &mut self.changes {
+        [self.entry_count, self.hash, self.record_count, self.marker_count, self.expired] =
+            start.totals;
+        self.memory_bytes = start.memory_bytes;
+        if let Some(changes) = &mut self.key_changes {
             changes.truncate(start.change_count);
         }
-        self.recorder.truncate(start.events);
+        self.event_recorder.truncate(start.event_savepoint);
     }
 
     fn undo_record(&mut self, UndoRecord { slot, position, old_totals, step }: UndoRecord) {
         match step {
-            Step::Offset(offset) => return self.expiries.set_clock_offset(slot, offset),
-            Step::Cleared(cleared) => {
-                let ClearedSlot { table, expiries, sizes, breakdown } = *cleared;
+            Undo::Clock(offset) => return self.expiries.set_clock_offset(slot, offset),
+            Undo::Cleared(cleared) => {
+                let ClearedSlot { table, expiries, database_sizes, breakdown } = *cleared;
                 self.breakdown.replace(slot, CategoryBytes::default(), breakdown);
                 self.expiries.restore(slot, expiries);
-                self.databases.restore(slot, &table, sizes);
+                self.databases.restore(slot, &table, database_sizes);
                 self.prepared_txns.restore(slot, &table);
                 self.locks.restore(slot, &table);
                 self.slot_locks.restore(slot, &table);
                 *self.table_option_mut(slot) = Some(table);
             }
-            Step::Inserted => {
+            Undo::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
                 self.breakdown.replace(slot, CategoryBytes::of(&entry), CategoryBytes::default());
                 self.reindex(slot, entry.name(), [Some(entry.deadlines()), None]);
                 self.index_ttl(slot, entry.is_record(), [entry.deadlines(), Deadlines::default()]);
             }
-            Step::Removed(entry) => {
+            Undo::Removed(entry) => {
                 let (is_record, deadlines) = (entry.is_record(), entry.deadlines());
                 self.breakdown.replace(slot, CategoryBytes::default(), CategoryBytes::of(&entry));
                 self.reindex(slot, entry.name(), [None, Some(deadlines)]);
@@ -154,21 +161,20 @@ impl SlotTables {
     }
 }
 
-/// Undoes an in-place change to an entry.
-fn undo_change(entry: &mut Entry, step: Step) {
+fn undo_change(entry: &mut Entry, step: Undo) {
     match step {
-        Step::Replaced(old) => *entry = old,
-        Step::MetaChanged(meta) => {
+        Undo::Replaced(old) => *entry = old,
+        Undo::MetaChanged(meta) => {
             meter::tick(entry.len() as u64 / 16);
             entry.set_meta(meta);
         }
-        Step::Appended { length, version } => entry.truncate(length, version),
-        Step::Overwritten { offset, bytes, version } => entry.overwrite(offset, &bytes, version),
-        Step::Edited { undo_log, version } => {
+        Undo::Appended { length, version } => entry.truncate(length, version),
+        Undo::Overwritten { offset, bytes, version } => entry.overwrite(offset, &bytes, version),
+        Undo::Edited { undo_log, version } => {
             entry.large_collection_mut().expect("it was large").undo(*undo_log);
             entry.set_version(version);
         }
-        Step::Inserted | Step::Removed(_) | Step::Cleared(_) | Step::Offset(_) => {
+        Undo::Inserted | Undo::Removed(_) | Undo::Cleared(_) | Undo::Clock(_) => {
             unreachable!("these change the table")
         }
     }

@@ -9,12 +9,12 @@
 use sunstar_base::eviction::{Eviction, Order};
 use sunstar_base::{Slot, Term};
 
-use super::page::{PAGE_SLOTS, PAGES};
+use super::page::{PAGE_COUNT, PAGE_SLOTS};
 use super::spared::ProtectedKeys;
 use crate::encoding::content_hash;
 
 /// The resolution of the LRU clock. Half of its 32-bit range is over a year.
-const TICK_MS: u64 = 16;
+const LRU_TICK_MS: u64 = 16;
 
 /// The LFU counter of a new key, which keeps it from being evicted first.
 const INITIAL_FREQUENCY: u8 = 5;
@@ -30,31 +30,31 @@ pub enum Usage {
 
 /// One access record per entry, in table order: the LRU tick of the last access, or for LFU its second (24 bits) and
 /// the counter. A zero or missing record means no access since `started_ms`.
-pub(super) struct Tracker {
+pub(super) struct UsageTracker {
     pub(super) config: Eviction,
     started_ms: u64,
-    /// The group's term, and when it began. Reads before that may have gone to another leader.
+    /// The group's Raft term and its start time. Earlier reads may have been served by another leader.
     pub(super) term: (Term, u64),
-    pages: Vec<Option<Box<[Vec<u32>; PAGE_SLOTS]>>>,
+    access_pages: Vec<Option<Box<[Vec<u32>; PAGE_SLOTS]>>>,
     random_counter: u64,
     /// The slots that have evictable keys, each paired with the cumulative count of such keys.
-    pub(super) weights: Vec<(u64, Slot)>,
-    /// The number of samples until `weights` is recomputed.
+    pub(super) slot_weights: Vec<(u64, Slot)>,
+    /// The number of samples until `slot_weights` is recomputed.
     pub(super) samples_left: u64,
-    pub(super) protected: ProtectedKeys,
+    pub(super) protected_keys: ProtectedKeys,
 }
 
-impl Tracker {
+impl UsageTracker {
     pub(super) fn new(config: Eviction, started_ms: u64) -> Self {
         Self {
             config,
             started_ms,
             term: (Term(0), started_ms),
-            pages: vec![None; PAGES],
+            access_pages: vec![None; PAGE_COUNT],
             random_counter: 0,
-            weights: Vec::new(),
+            slot_weights: Vec::new(),
             samples_left: 0,
-            protected: ProtectedKeys::default(),
+            protected_keys: ProtectedKeys::default(),
         }
     }
 
@@ -67,7 +67,7 @@ impl Tracker {
         self.config.policy.order == Order::LeastFrequent
     }
 
-    pub(super) fn random(&mut self) -> u64 {
+    pub(super) fn next_random(&mut self) -> u64 {
         self.random_counter += 1;
         content_hash::of_words(self.started_ms, &[self.random_counter])
     }
@@ -104,7 +104,9 @@ impl Tracker {
                 let odds = u64::from(count.saturating_sub(INITIAL_FREQUENCY))
                     * u64::from(self.config.log_factor)
                     + 1;
-                Usage::Frequency(count.saturating_add(self.random().is_multiple_of(odds).into()))
+                Usage::Frequency(
+                    count.saturating_add(self.next_random().is_multiple_of(odds).into()),
+                )
             }
         };
         self.set(slot, position, now, now_ms);
@@ -115,8 +117,8 @@ impl Tracker {
     pub(super) fn set(&mut self, slot: Slot, position: usize, known: Usage, now_ms: u64) {
         let record = match (known, self.is_lfu()) {
             (Usage::Idle(idle_ms), false) => {
-                let idle = (idle_ms / TICK_MS).min(i32::MAX as u64 / 2);
-                (now_ms / TICK_MS).wrapping_sub(idle) as u32
+                let idle = (idle_ms / LRU_TICK_MS).min(i32::MAX as u64 / 2);
+                (now_ms / LRU_TICK_MS).wrapping_sub(idle) as u32
             }
             (Usage::Frequency(count), true) => ((now_ms / 1_000) as u32) << 8 | u32::from(count),
             _ => return,
@@ -144,7 +146,7 @@ impl Tracker {
     pub(super) fn coldness(&self, slot: Slot, position: usize, now_ms: u64) -> u64 {
         const IDLE_BITS: u32 = 48;
         const IDLE_MAX: u64 = (1 << IDLE_BITS) - 1;
-        // Keys without a record came from a snapshot, so rank them older than writes replayed before `started_ms`.
+        // Keys without access data came from a snapshot, so rank them colder than writes replayed before `started_ms`.
         let idle_ms = match self.access_record(slot, position) {
             0 => IDLE_MAX / 2,
             record => self.idle_ms(record, now_ms),
@@ -160,14 +162,14 @@ impl Tracker {
         }
     }
 
-    /// Returns a 48-bit lower bound on coldness, comparable between groups and leaders. It assumes reads until the term
-    /// began; otherwise a new leader would evict its hot keys before other groups' cold ones.
+    /// Returns a 48-bit lower bound on a key's coldness, comparable between groups and leaders. Idle time is capped at
+    /// the term's age; otherwise a new leader would evict its hot keys before other groups' cold ones.
     pub(super) fn min_coldness(&self, slot: Slot, position: usize, now_ms: u64) -> u64 {
         const IDLE_BITS: u32 = 40;
-        // LFU records have whole seconds. Round up, or their keys would tie with those of a new leader.
+        // LFU access times are whole seconds. Round idle time up, or these keys would tie with a new leader's keys.
         let rounding_ms = if self.is_lfu() { 1_000 } else { 0 };
         let idle_ms = self.idle_ms(self.access_record(slot, position), now_ms) + rounding_ms;
-        let term_ms = now_ms.saturating_sub(self.term.1) / TICK_MS * TICK_MS;
+        let term_ms = now_ms.saturating_sub(self.term.1) / LRU_TICK_MS * LRU_TICK_MS;
         let idle_ms = idle_ms.min(term_ms).min((1 << IDLE_BITS) - 1);
         match self.get(slot, position, now_ms) {
             Usage::Idle(_) => idle_ms,
@@ -192,17 +194,17 @@ impl Tracker {
             _ if self.is_lfu() => {
                 (since(((now_ms / 1_000) as u32) << 8, record & !0xff) >> 8) * 1_000
             }
-            _ => since((now_ms / TICK_MS) as u32, record) * TICK_MS,
+            _ => since((now_ms / LRU_TICK_MS) as u32, record) * LRU_TICK_MS,
         }
     }
 
     fn access_record(&self, slot: Slot, position: usize) -> u32 {
-        let page = self.pages[slot.position() / PAGE_SLOTS].as_ref();
+        let page = self.access_pages[slot.position() / PAGE_SLOTS].as_ref();
         page.and_then(|page| page[slot.position() % PAGE_SLOTS].get(position)).map_or(0, |it| *it)
     }
 
     fn access_records_mut(&mut self, slot: Slot) -> &mut Vec<u32> {
-        let page = &mut self.pages[slot.position() / PAGE_SLOTS];
+        let page = &mut self.access_pages[slot.position() / PAGE_SLOTS];
         &mut page.get_or_insert_with(|| Box::new([const { Vec::new() }; PAGE_SLOTS]))
             [slot.position() % PAGE_SLOTS]
     }
@@ -216,9 +218,9 @@ mod tests {
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
-    fn usage_tracker(order: Order) -> Tracker {
+    fn usage_tracker(order: Order) -> UsageTracker {
         let policy = Policy { order, is_volatile: false };
-        Tracker::new(Eviction { policy, samples: 5, log_factor: 10, decay_minutes: 1 }, NOW_MS)
+        UsageTracker::new(Eviction { policy, samples: 5, log_factor: 10, decay_minutes: 1 }, NOW_MS)
     }
 
     #[test]

@@ -23,14 +23,12 @@ use crate::tree::LazyFree;
 /// The block size. It is part of the snapshot and transfer format.
 pub(super) const BLOCK_BYTES: usize = 16 << 10;
 
-/// The number of blocks per page.
 pub(super) const PAGE_BLOCKS: usize = 128;
 
 /// The memory overheads of a long string and of each block.
 const STRING_OVERHEAD: u64 = 2 << 10;
 const BLOCK_OVERHEAD: u64 = 48;
 
-/// The largest string, in pages, that is freed immediately.
 const EAGER_FREE_PAGES_MAX: usize = 2;
 
 pub(super) static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
@@ -48,7 +46,6 @@ pub struct LongString {
     /// The pages of blocks. Missing pages read as zeros, and all bytes from `len` on are zero.
     pages: Rc<Vec<Option<Rc<Page>>>>,
     pub(super) len: usize,
-    /// The sum of the hashes of all blocks.
     block_hash_sum: u64,
     lazy_free: LazyFree,
 }
@@ -59,7 +56,7 @@ impl LongString {
         Self::default()
     }
 
-    /// A copy of `bytes`.
+    /// Creates a long string from a copy of `bytes`.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         let mut string = Self::new();
         string.append(bytes);
@@ -83,7 +80,6 @@ impl LongString {
         self.block_hash_sum.wrapping_add(of_length(self.len))
     }
 
-    /// Recomputes the hash from every block.
     pub(crate) fn recomputed_hash(&self) -> u64 {
         let hash = |number| Some(of_sparse(number * BLOCK_BYTES, &self.block(number)?.0));
         (0..self.block_count()).filter_map(hash).fold(of_length(self.len), u64::wrapping_add)

@@ -6,7 +6,7 @@ mod text;
 
 pub use self::long::LongString;
 pub(crate) use self::parts::StringPart;
-pub use self::text::Text;
+pub use self::text::StrRef;
 
 #[cfg(test)]
 mod tests;

@@ -33,7 +33,7 @@ impl<'a> StringPart<'a> {
     }
 
     /// Parses a part that was already validated or was encoded locally.
-    pub(crate) fn trusted(bytes: &'a [u8]) -> Self {
+    pub(crate) fn parse_trusted(bytes: &'a [u8]) -> Self {
         Self::read(bytes).expect("the part was checked")
     }
 
@@ -70,7 +70,7 @@ impl LongString {
 
     /// Encodes the diff from `earlier`, or from empty, starting at block `first`. Also returns the block to continue
     /// at, if any. The part has at least one block if any differs.
-    pub(crate) fn part(
+    pub(crate) fn encode_part(
         &self,
         earlier: Option<&Self>,
         first: usize,
@@ -101,7 +101,7 @@ fn take_block<'a>(reader: &mut Reader<'a>) -> Option<(usize, &'a [u8])> {
 }
 
 fn take_number(reader: &mut Reader<'_>) -> Option<usize> {
-    reader.array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
+    reader.take_array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
 }
 
 fn trim_trailing_zeros(block: &[u8]) -> &[u8] {

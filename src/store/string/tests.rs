@@ -2,7 +2,7 @@ use sunstar_base::limits::VALUE_MAX;
 
 use super::long::{BLOCK_BYTES, LongString, PAGE_BLOCKS};
 use super::parts::StringPart;
-use super::text::Text;
+use super::text::StrRef;
 use crate::tree::LazyFreeQueue;
 
 /// Applies the diff from `earlier` to `later` to `copy`, and returns the diff's size in bytes.
@@ -10,7 +10,7 @@ fn apply_diff(copy: &mut LongString, earlier: Option<&LongString>, later: &LongS
     let (mut next, mut bytes, mut hash) = (Some(0), 0, 0_u64);
     while let Some(first) = next {
         let written;
-        (written, next) = later.part(earlier, first, 20_000);
+        (written, next) = later.encode_part(earlier, first, 20_000);
         assert!(written.len() < 20_000 + BLOCK_BYTES + 8);
         let part = StringPart::read(&written).expect("as it was written");
         copy.apply_part(part);
@@ -46,19 +46,22 @@ fn a_string_its_clones_and_its_copies_match_a_vector() {
                 model[at..at + bytes.len()].copy_from_slice(&bytes);
             }
             let range = at.min(model.len())..model.len().min(at + 40_000);
-            assert!(Text::Long(&string).slice(range.clone()) == &model[range], "{seed} {step}");
+            assert!(StrRef::Long(&string).slice(range.clone()) == &model[range], "{seed} {step}");
             if step % 20 == 0 {
                 apply_diff(&mut copy, Some(&earlier.0), &string);
                 apply_diff(&mut LongString::new(), None, &string);
                 for (string, model) in
                     [(&string, &model), (&copy, &model), (&earlier.0, &earlier.1)]
                 {
-                    assert!(Text::Long(string).to_vec() == *model, "{seed} {step}");
+                    assert!(StrRef::Long(string).to_vec() == *model, "{seed} {step}");
                     assert_eq!(string.hash(), string.recomputed_hash(), "{seed} {step}");
                 }
                 let rebuilt = LongString::from_bytes(&model);
                 assert_eq!(rebuilt.hash(), string.hash(), "{seed} {step}");
-                assert!(rebuilt.part(None, 0, usize::MAX) == string.part(None, 0, usize::MAX));
+                assert!(
+                    rebuilt.encode_part(None, 0, usize::MAX)
+                        == string.encode_part(None, 0, usize::MAX)
+                );
                 earlier = (string.clone(), model.clone());
             }
         }
@@ -78,7 +81,7 @@ fn a_change_copies_and_sends_one_block() {
 #[test]
 fn a_copy_grows_with_its_parts() {
     let (string, mut copy) = (LongString::from_bytes(&vec![7; 3 << 20]), LongString::new());
-    copy.apply_part(StringPart::trusted(&string.part(None, 0, 2 << 20).0));
+    copy.apply_part(StringPart::parse_trusted(&string.encode_part(None, 0, 2 << 20).0));
     assert_eq!(copy.len(), 2 << 20);
 }
 

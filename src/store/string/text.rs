@@ -1,4 +1,4 @@
-//! A string as commands read it, in whichever form its key holds it.
+//! A read-only view of a string value, whether it is stored in its entry or in shared blocks.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -9,14 +9,14 @@ use super::long::LongString;
 
 /// A borrowed string value of a key or an internal record.
 #[derive(Clone, Copy)]
-pub enum Text<'a> {
+pub enum StrRef<'a> {
     /// A short string, stored in the entry itself.
     Short(&'a [u8]),
     /// A long string, stored in shared blocks.
     Long(&'a LongString),
 }
 
-impl<'a> Text<'a> {
+impl<'a> StrRef<'a> {
     /// Returns whether the string is empty.
     pub const fn is_empty(self) -> bool {
         self.len() == 0
@@ -33,7 +33,7 @@ impl<'a> Text<'a> {
 
     /// Returns the bytes of a short string, or `None` for a long string, which is never a number.
     #[inline]
-    pub const fn short(self) -> Option<&'a [u8]> {
+    pub const fn as_short(self) -> Option<&'a [u8]> {
         if let Self::Short(bytes) = self { Some(bytes) } else { None }
     }
 
@@ -103,7 +103,7 @@ impl<'a> Text<'a> {
     }
 }
 
-impl Default for Text<'_> {
+impl Default for StrRef<'_> {
     fn default() -> Self {
         Self::Short(&[])
     }

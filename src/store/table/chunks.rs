@@ -24,18 +24,15 @@ impl<T> Default for Chunks<T> {
 }
 
 impl<T: Clone + Default> Chunks<T> {
-    /// How many items there are.
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
 
-    /// The item at `position`.
     #[inline]
     pub(crate) fn get(&self, position: usize) -> Option<&T> {
         (position < self.len).then(|| &self.chunks[position / CHUNK_LEN][position % CHUNK_LEN])
     }
 
-    /// Returns the reference count of the chunk that contains `position`.
     #[inline]
     pub(crate) fn ref_count(&self, position: usize) -> usize {
         Rc::strong_count(&self.chunks[position / CHUNK_LEN])
@@ -51,7 +48,6 @@ impl<T: Clone + Default> Chunks<T> {
         &mut Rc::make_mut(&mut self.chunks[position / CHUNK_LEN])[position % CHUNK_LEN]
     }
 
-    /// Appends an item.
     pub(crate) fn push(&mut self, item: T) {
         if self.len.is_multiple_of(CHUNK_LEN) {
             self.chunks.push(Rc::default());
@@ -106,7 +102,7 @@ impl<T: Clone + Default> Chunks<T> {
 mod tests {
     use super::*;
 
-    fn items(chunks: &Chunks<String>) -> Vec<String> {
+    fn collect_items(chunks: &Chunks<String>) -> Vec<String> {
         (0..chunks.len()).map(|at| chunks.get(at).expect("below len").clone()).collect()
     }
 
@@ -136,8 +132,8 @@ mod tests {
             }
             assert_eq!(chunks.get(model.len()), None);
             if step % 64 == 0 {
-                assert_eq!(items(&chunks), model, "step {step}");
-                assert_eq!(items(&frozen.0), frozen.1, "step {step}");
+                assert_eq!(collect_items(&chunks), model, "step {step}");
+                assert_eq!(collect_items(&frozen.0), frozen.1, "step {step}");
                 frozen = (chunks.clone(), model.clone());
             }
         }

@@ -25,7 +25,6 @@ const ALLOC_GRANULARITY: usize = 16;
 /// The minimum size for reference-counted storage. Copying less costs about as much as counting references.
 pub(crate) const REF_COUNTED_BYTES_MIN: usize = 256;
 
-/// The size of the reference counts that `Rc` stores before its value.
 const RC_HEADER_BYTES: usize = 2 * size_of::<usize>();
 
 const _: () = assert!(size_of::<CompactEntry>() == 40, "tag, lengths and bytes share five words");
@@ -53,7 +52,6 @@ impl CompactEntry {
     pub(crate) const EMPTY: Self =
         Self::Inline { kind: None, database: 0, key: 0, end: 0, bytes: [0; INLINE_MAX] };
 
-    /// Creates an entry from copies of `key` and `content`.
     pub(crate) fn new(kind: Option<Kind>, key: &[u8], content: &[u8], expiry: u64) -> Self {
         let end = key.len() + content.len();
         if !fits_inline(end, expiry) {
@@ -99,11 +97,13 @@ impl CompactEntry {
         matches!(self, Self::Inline { .. })
     }
 
-    /// Returns the stored expiry. Only meaningful if the last change passed one.
+    /// Returns the stored expiry. The result is arbitrary unless the entry was last written with a non-zero expiry.
     #[inline]
     pub(crate) const fn expiry(&self) -> u64 {
         match self {
-            Self::Inline { bytes, .. } => u64::from_le_bytes(*bytes.last_chunk().expect(TTL_FITS)),
+            Self::Inline { bytes, .. } => {
+                u64::from_le_bytes(*bytes.last_chunk().expect(TTL_FITS_MSG))
+            }
             Self::Heap { expiry, .. }
             | Self::Counted { expiry, .. }
             | Self::Shared { expiry, .. } => *expiry,
@@ -180,7 +180,7 @@ impl CompactEntry {
         Some(mem::replace(self.big_value_mut()?, BigValue::String(LongString::new())))
     }
 
-    /// Replaces all but the key by a shared value.
+    /// Replaces the entry's value with a large collection or long string, and sets its expiry.
     pub(crate) fn set_shared(&mut self, new: BigValue, new_expiry: u64) {
         let new_kind =
             if let BigValue::Collection(large) = &new { Some(large.kind()) } else { None };
@@ -192,7 +192,7 @@ impl CompactEntry {
         }
     }
 
-    /// Replaces all but the key. Reuses the allocation only if it fits closely, since spare capacity is not accounted.
+    /// Sets type, value and expiry. Reuses the allocation only if it fits closely, as spare capacity is not counted.
     #[inline]
     pub(crate) fn set(&mut self, new_kind: Option<Kind>, content: &[u8], new_expiry: u64) {
         let new = self.key().len() + content.len();
@@ -242,7 +242,7 @@ impl CompactEntry {
             }
             Self::Heap { end, storage, .. } => {
                 if new > storage.len() {
-                    grow(storage, max_capacity(new));
+                    grow_storage(storage, max_capacity(new));
                 }
                 storage[old..new].copy_from_slice(tail);
                 *end = heap_len(new);
@@ -303,7 +303,6 @@ impl CompactEntry {
         Self::Heap { kind, database: 0, key, end, expiry, storage: storage.into_boxed_slice() }
     }
 
-    /// Returns whether `self` and `other` share one reference-counted allocation.
     pub(crate) fn shares_storage(&self, other: &Self) -> bool {
         matches!(
             (self, other),
@@ -323,7 +322,7 @@ fn is_unique(storage: &Rc<[u8]>) -> bool {
     Rc::strong_count(storage) == 1
 }
 
-const TTL_FITS: &str = "an expiry is shorter than what is held in place";
+const TTL_FITS_MSG: &str = "an expiry is shorter than what is held in place";
 
 #[inline]
 const fn fits_inline(bytes: usize, expiry: u64) -> bool {
@@ -334,7 +333,7 @@ const fn fits_inline(bytes: usize, expiry: u64) -> bool {
 #[inline]
 const fn write_expiry(bytes: &mut [u8; INLINE_MAX], expiry: u64) {
     if expiry != 0 {
-        *bytes.last_chunk_mut().expect(TTL_FITS) = expiry.to_le_bytes();
+        *bytes.last_chunk_mut().expect(TTL_FITS_MSG) = expiry.to_le_bytes();
     }
 }
 
@@ -344,8 +343,7 @@ const fn max_capacity(bytes: usize) -> usize {
     bytes + bytes / 8 + ALLOC_GRANULARITY
 }
 
-/// Grows `storage` to at least `room` bytes.
-fn grow(storage: &mut Box<[u8]>, room: usize) {
+fn grow_storage(storage: &mut Box<[u8]>, room: usize) {
     let room = room.next_multiple_of(ALLOC_GRANULARITY);
     let mut bytes = mem::take(storage).into_vec();
     bytes.reserve_exact(room - bytes.len());

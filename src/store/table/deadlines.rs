@@ -18,15 +18,14 @@ use super::entry::Entry;
 pub(crate) struct Expiry {
     /// The entry's earliest deadline, on its slot's clock.
     pub(crate) deadline: u64,
-    /// The hash of the entry's name.
     pub(crate) hash: u64,
 }
 
 /// A tournament tree over the earliest [`Expiry`] of each block of a table.
 #[derive(Clone, Default)]
 pub(super) struct ExpiryTree {
-    /// Node 1 is the root, and node `n` has the children `2n` and `2n + 1`. The second half are the blocks.
-    /// Empty until an entry has a deadline.
+    /// The tree as an array: node 1 is the root, and node `n` has the children `2n` and `2n + 1`. The second half holds
+    /// one leaf per table block. Empty until an entry has a deadline.
     nodes: Box<[Expiry]>,
 }
 
@@ -58,7 +57,6 @@ pub(super) fn first_expiry(entries: &[Entry]) -> Option<Expiry> {
     tied.map(|entry| Expiry { deadline, hash: entry.hash() }).min()
 }
 
-/// Returns the first of `entries` to expire among those for which `fits` is true.
 pub(super) fn first_expiry_where(
     entries: &[Entry],
     fits: &dyn Fn(Expiry) -> bool,
@@ -138,7 +136,7 @@ impl ExpiryTree {
         Some(node - self.leaf_count())
     }
 
-    /// Gives memory back if the table has far fewer blocks than it had.
+    /// Shrinks the tree if the table has far fewer blocks than the tree has leaves.
     pub(super) fn maybe_shrink(&mut self, blocks: usize) {
         if self.leaf_count() > 4 * blocks.max(1) {
             self.resize(self.leaf_count() / 2);

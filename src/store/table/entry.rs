@@ -12,13 +12,12 @@ use crate::collection::{
     encode_string_part, hash_of_string, keyed_hash,
 };
 use crate::encoding::content_hash;
-use crate::string::{LongString, StringPart, Text};
+use crate::string::{LongString, StrRef, StringPart};
 use crate::tree::LazyFree;
 
 /// Seed of the keys' hashes; their order in a table does not depend on it.
 const KEY_SEED: u64 = 0x51af_d7ed_558c_cd25;
 
-/// The hash seed for the names of internal records.
 const RECORD_SEED: u64 = 0x2545_f491_4f6c_dd1d;
 
 /// A key and its value, its version and, if it has one, its expiry.
@@ -30,7 +29,6 @@ pub struct Entry {
     pub(super) version_and_flags: u64,
 }
 
-/// The flag that marks an entry as having an expiry.
 const EXPIRES_BIT: u64 = 1 << 63;
 
 /// The flag that marks an entry as an internal record instead of a user key.
@@ -53,8 +51,8 @@ pub struct Meta {
 /// The expiry of an entry, and the earliest deadline of its hash fields. Zero means never.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Deadlines {
-    pub(crate) key: u64,
-    pub(crate) field: u64,
+    pub(crate) expiry: u64,
+    pub(crate) first_field: u64,
 }
 
 /// An entry's full name: its key, its database, and whether it is an internal record.
@@ -142,7 +140,7 @@ impl Entry {
     /// Returns the entry's expiry and its earliest field deadline.
     #[inline]
     pub(crate) fn deadlines(&self) -> Deadlines {
-        Deadlines { key: self.expiry(), field: self.first_field_deadline() }
+        Deadlines { expiry: self.expiry(), first_field: self.first_field_deadline() }
     }
 
     /// Returns the value if it is a hash with expiring fields. Excludes records, whose deadlines use another slot's clock.
@@ -175,7 +173,7 @@ impl Entry {
         self.bytes.len()
     }
 
-    /// Loads both cache lines that the entry may span. The result is meaningless.
+    /// Loads both cache lines that the entry may span into the CPU cache. The returned number has no meaning.
     #[inline]
     pub(crate) fn prefetch(&self) -> usize {
         usize::from(self.is_record()) ^ usize::from(self.bytes.is_inline())
@@ -183,7 +181,7 @@ impl Entry {
 
     /// Returns whether the value is a large collection or a long string.
     #[inline]
-    pub(crate) fn is_shared(&self) -> bool {
+    pub(crate) fn is_large(&self) -> bool {
         self.bytes.big_value().is_some()
     }
 
@@ -223,10 +221,10 @@ impl Entry {
 
     /// The value, if it is a string.
     #[inline]
-    pub fn text(&self) -> Option<Text<'_>> {
-        self.kind()
-            .is_none()
-            .then(|| self.as_long().map_or_else(|| Text::Short(self.embedded_value()), Text::Long))
+    pub fn text(&self) -> Option<StrRef<'_>> {
+        self.kind().is_none().then(|| {
+            self.as_long().map_or_else(|| StrRef::Short(self.embedded_value()), StrRef::Long)
+        })
     }
 
     /// The value, if it is a long string.
@@ -239,7 +237,6 @@ impl Entry {
         }
     }
 
-    /// Returns the value for in-place changes, if it is a long string.
     pub(crate) fn long_string_mut(&mut self) -> Option<&mut LongString> {
         if let Some(BigValue::String(string)) = self.bytes.big_value_mut() {
             Some(string)
@@ -283,7 +280,6 @@ impl Entry {
         })
     }
 
-    /// Returns the value for in-place changes, if it is a large collection.
     #[inline]
     pub(crate) fn large_collection_mut(&mut self) -> Option<&mut Large> {
         if let Some(BigValue::Collection(it)) = self.bytes.big_value_mut() {
@@ -357,7 +353,7 @@ impl Entry {
             Format::FirstStringPart | Format::NextStringPart => {
                 let mut string =
                     if let Some(BigValue::String(held)) = held { held } else { LongString::new() };
-                string.apply_part(StringPart::trusted(value));
+                string.apply_part(StringPart::parse_trusted(value));
                 self.set_long(string, meta, lazy_free);
             }
         }
@@ -390,13 +386,11 @@ impl Entry {
         self.kind().map_or(Format::String, Format::Packed)
     }
 
-    /// Appends `tail` to the value and sets the version.
     pub(crate) fn append(&mut self, tail: &[u8], version: u64) {
         self.bytes.append(tail, self.expiry());
         self.set_version_and_flags(Meta { version, ..self.meta() });
     }
 
-    /// Truncates the value to `length` bytes and sets the version.
     pub(crate) fn truncate(&mut self, length: usize, version: u64) {
         match self.long_string_mut() {
             Some(string) => string.resize(length),
@@ -414,7 +408,6 @@ impl Entry {
         self.set_version(version);
     }
 
-    /// Sets the version and expiry.
     pub(crate) fn set_meta(&mut self, meta: Meta) {
         self.bytes.set_expiry(meta.expiry);
         self.set_version_and_flags(meta);
@@ -444,12 +437,12 @@ impl Entry {
     /// Like `content_hash`, with a precomputed name hash.
     #[inline]
     pub(crate) fn content_hash_seeded(&self, hash: u64) -> u64 {
-        self.hash_by(hash, Large::hash, LongString::hash)
+        self.content_hash_with(hash, Large::hash, LongString::hash)
     }
 
     /// Recomputes the content hash from every element.
     pub fn recomputed_content_hash(&self) -> u64 {
-        self.hash_by(self.hash(), Large::recomputed_hash, LongString::recomputed_hash)
+        self.content_hash_with(self.hash(), Large::recomputed_hash, LongString::recomputed_hash)
     }
 
     #[inline(always)]
@@ -457,7 +450,7 @@ impl Entry {
         clippy::inline_always,
         reason = "twice in every write, and the parts share their branches"
     )]
-    fn hash_by(
+    fn content_hash_with(
         &self,
         hash: u64,
         of_large: impl Fn(&Large) -> u64,
@@ -492,7 +485,7 @@ impl Deadlines {
     /// Returns the earlier of the two deadlines, or 0 if neither is set.
     #[inline]
     pub(crate) fn earliest(self) -> u64 {
-        self.key.wrapping_sub(1).min(self.field.wrapping_sub(1)).wrapping_add(1)
+        self.expiry.wrapping_sub(1).min(self.first_field.wrapping_sub(1)).wrapping_add(1)
     }
 }
 
@@ -500,7 +493,7 @@ impl<'a> Name<'a> {
     /// Flags of an encoded name: it belongs to an internal record, or it starts with a database number.
     pub(crate) const RECORD_FLAG: u8 = 1;
     const DATABASE_FLAG: u8 = 0x80;
-    pub(crate) const FLAGS: u8 = Self::RECORD_FLAG | Self::DATABASE_FLAG;
+    pub(crate) const FLAGS_MASK: u8 = Self::RECORD_FLAG | Self::DATABASE_FLAG;
 
     /// Returns the name of a user key in database 0.
     #[inline]
@@ -514,9 +507,9 @@ impl<'a> Name<'a> {
         Self { key, is_record: true, database: 0 }
     }
 
-    /// Reads what [`Self::write`] wrote.
+    /// Decodes an entry name that [`Self::write`] encoded.
     pub fn read(flags: u8, bytes: &'a [u8]) -> Option<Self> {
-        match (flags & Self::FLAGS, bytes) {
+        match (flags & Self::FLAGS_MASK, bytes) {
             (0, key) => Some(Self::of_key(key)),
             (Self::RECORD_FLAG, key) => Some(Self::of_record(key)),
             (Self::DATABASE_FLAG, &[database @ 1..DATABASES, ref key @ ..]) => {

@@ -11,13 +11,12 @@ use crate::collection::Large;
 /// The per-key overhead: the entry, plus its share of its block and of the hash index.
 const KEY_OVERHEAD: u64 = 60;
 
-/// An entry's share of the index of deadlines.
+/// The estimated bytes that one expiring entry uses in the deadline index.
 const EXPIRY_BYTES: u64 = 6;
 
 /// The overhead of an expiry under cluster versions 1 to 5.
 const LEGACY_EXPIRY_BYTES: u64 = 40;
 
-/// The per-key overhead under cluster versions 1 to 3.
 const V3_KEY_OVERHEAD: u64 = 72;
 
 /// Returns the approximate memory use of an entry.
@@ -26,7 +25,7 @@ const V3_KEY_OVERHEAD: u64 = 72;
     clippy::inline_always,
     reason = "twice in every write, and the parts share their branches"
 )]
-pub fn cost_of(entry: &Entry) -> MemoryCost {
+pub fn bytes_of(entry: &Entry) -> MemoryCost {
     let mut own = MemoryCost::uniform(KEY_OVERHEAD);
     if entry.len() > INLINE_MAX {
         let (actual, legacy) =
@@ -60,7 +59,7 @@ mod tests {
     fn an_expiry_costs_less_than_in_the_legacy_accounting() {
         let cost = |value: &[u8], expiry| {
             let MemoryCost { actual, legacy } =
-                cost_of(&Entry::new(Name::of_key(&[1; 16]), value, Meta { version: 1, expiry }));
+                bytes_of(&Entry::new(Name::of_key(&[1; 16]), value, Meta { version: 1, expiry }));
             [actual, legacy]
         };
         assert_eq!(cost(&[2; 16], 0), [60, 60]);

@@ -21,8 +21,7 @@ const NARROW_BUCKETS_MAX: usize = 1 << 13;
 pub(crate) struct HashIndex {
     /// The buckets, of one or two words each. Their count is zero or a power of two, with a load of at most 3/4.
     words: Vec<u32>,
-    /// The number of occupied buckets.
-    used: usize,
+    used_buckets: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -59,8 +58,8 @@ impl HashIndex {
 
     /// Inserts the next position under `hash`. `hash_at` returns the hashes of earlier positions, for resizing.
     pub(crate) fn push(&mut self, hash: u32, hash_at: impl Fn(usize) -> u32) {
-        if (self.used + 1) * 4 > self.buckets() * 3 {
-            let buckets = ((self.used + 1) * 2).next_power_of_two();
+        if (self.used_buckets + 1) * 4 > self.buckets() * 3 {
+            let buckets = ((self.used_buckets + 1) * 2).next_power_of_two();
             if self.is_narrow() && buckets > NARROW_BUCKETS_MAX {
                 let whole = |it: Bucket| Bucket { hash: hash_at(it.entry as usize - 1), ..it };
                 self.resize(buckets, whole);
@@ -68,8 +67,8 @@ impl HashIndex {
                 self.resize(buckets, identity);
             }
         }
-        self.insert_bucket(Bucket { hash, entry: encode_position(self.used) });
-        self.used += 1;
+        self.insert_bucket(Bucket { hash, entry: encode_position(self.used_buckets) });
+        self.used_buckets += 1;
     }
 
     /// Removes `position`, which is stored under `hash`.
@@ -90,7 +89,7 @@ impl HashIndex {
             next = (next + 1) & mask;
         }
         self.set(hole, Bucket::default());
-        self.used -= 1;
+        self.used_buckets -= 1;
     }
 
     /// Changes the position stored under `hash` from `from` to `to`.
@@ -118,14 +117,14 @@ impl HashIndex {
             at = (at + 1) & mask;
         }
         let mask = u32::try_from(mask).expect("as many buckets as links, about");
-        // The bits above the mask are set, so that the addition, from the top, carries into those below.
+        // Increment the cursor in reversed bit order. Setting the bits above the mask carries the increment past them.
         (cursor | !mask).reverse_bits().wrapping_add(1).reverse_bits()
     }
 
     /// Shrinks the index if less than an eighth of its buckets are in use.
     pub(crate) fn maybe_shrink(&mut self) {
-        if self.used * 8 < self.buckets() {
-            self.resize((self.used * 2).next_power_of_two(), identity);
+        if self.used_buckets * 8 < self.buckets() {
+            self.resize((self.used_buckets * 2).next_power_of_two(), identity);
         }
     }
 
@@ -142,7 +141,7 @@ impl HashIndex {
 
     fn resize(&mut self, buckets: usize, convert: impl Fn(Bucket) -> Bucket) {
         let words = vec![0; if buckets <= NARROW_BUCKETS_MAX { buckets } else { 2 * buckets }];
-        let old = mem::replace(self, Self { words, used: self.used });
+        let old = mem::replace(self, Self { words, used_buckets: self.used_buckets });
         for bucket in (0..old.buckets()).map(|at| old.get(at)).filter(|it| it.entry != 0) {
             self.insert_bucket(convert(bucket));
         }

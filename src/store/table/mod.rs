@@ -33,73 +33,68 @@ pub(crate) use self::compact::REF_COUNTED_BYTES_MIN;
 pub(crate) use self::deadlines::Expiry;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, Meta, Name, VERSION_END};
-pub use self::footprint::{cost_of, v3_memory_cost};
+pub use self::footprint::{bytes_of, v3_memory_cost};
 pub use self::located::Location;
 pub(crate) use self::located::leading_arguments;
 
-/// The maximum number of keys in a table without a hash index.
-const SMALL_MAX: usize = 8;
+const SMALL_TABLE_KEYS_MAX: usize = 8;
 
 /// The keys of one slot and their values.
 #[derive(Clone)]
 pub enum Table {
-    /// A single block of at most `SMALL_MAX` keys.
+    /// A single block of at most `SMALL_TABLE_KEYS_MAX` keys.
     Small(Rc<SmallTable>),
-    /// A table with a hash index, used once it has exceeded `SMALL_MAX` keys.
+    /// A table with a hash index, used once it has exceeded `SMALL_TABLE_KEYS_MAX` keys.
     Indexed(Rc<IndexedTable>),
 }
 
 /// Running totals of a table's content, updated on every change. Stored next to data that lookups touch anyway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sums {
+pub struct Totals {
     /// Bytes of keys and values, with a fixed overhead for each key.
     pub bytes: MemoryCost,
-    /// The sum of the hashes of all values, versions and expiries, each under its key: equal content, equal
-    /// sum, whatever the order.
+    /// The order-independent sum of the entries' content hashes, which cover key, value, version and expiry.
     pub content_hash: u64,
     /// The number of internal records, which are entries that are not user keys.
-    pub records: u32,
+    pub record_count: u32,
     /// The number of internal records that are markers, such as the watch marks of absent keys.
-    pub markers: u32,
+    pub marker_count: u32,
 }
 
-/// One block of keys. The order of its fields puts the reference count and all but the entries in one cache line.
+/// A table of a few keys. The field order keeps the reference count and all metadata in one cache line.
 #[derive(Clone)]
 #[repr(C)]
 pub struct SmallTable {
     /// The last byte of each key's hash. Those past `count` are stale.
-    fingerprints: [u8; SMALL_MAX],
-    /// The number of entries in use.
+    fingerprints: [u8; SMALL_TABLE_KEYS_MAX],
     count: u8,
-    totals: Sums,
+    totals: Totals,
     /// The table's entries. The first `count` are in use, and the rest are empty.
-    entries: [Entry; SMALL_MAX],
+    entries: [Entry; SMALL_TABLE_KEYS_MAX],
 }
 
-/// A vector of keys with an index beside it.
+/// A table that stores its entries in a vector and finds them through a hash index.
 #[derive(Clone, Default)]
 pub struct IndexedTable {
-    /// The entries, one per key.
     entries: Chunks<Entry>,
     /// The position of every entry by its key's hash.
     index: Rc<HashIndex>,
     deadlines: ExpiryTree,
-    totals: Sums,
+    totals: Totals,
 }
 
 impl Table {
-    /// A table without keys.
     pub(crate) fn new() -> Self {
-        let (fingerprints, entries) = ([0; SMALL_MAX], [const { Entry::EMPTY }; SMALL_MAX]);
+        let (fingerprints, entries) =
+            ([0; SMALL_TABLE_KEYS_MAX], [const { Entry::EMPTY }; SMALL_TABLE_KEYS_MAX]);
         Self::Small(Rc::new(SmallTable {
             fingerprints,
             count: 0,
-            totals: Sums::default(),
+            totals: Totals::default(),
             entries,
         }))
     }
 
-    /// How many entries there are.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
@@ -108,7 +103,6 @@ impl Table {
         }
     }
 
-    /// The entry at `position`.
     #[inline]
     pub(crate) fn entry(&self, position: usize) -> Option<&Entry> {
         match self {
@@ -119,23 +113,21 @@ impl Table {
 
     /// Returns the table's running totals.
     #[inline]
-    pub fn totals(&self) -> Sums {
+    pub fn totals(&self) -> Totals {
         match self {
             Self::Small(few) => few.totals,
             Self::Indexed(many) => many.totals,
         }
     }
 
-    /// Returns the table's running totals, for updating.
     #[inline]
-    pub(crate) fn totals_mut(&mut self) -> &mut Sums {
+    pub(crate) fn totals_mut(&mut self) -> &mut Totals {
         match self {
             Self::Small(few) => &mut Rc::make_mut(few).totals,
             Self::Indexed(many) => &mut Rc::make_mut(many).totals,
         }
     }
 
-    /// How many blocks of entries there are.
     pub(crate) fn block_count(&self) -> usize {
         match self {
             Self::Small(_) => 1,
@@ -190,7 +182,6 @@ impl Table {
         (0..self.len()).map_while(|position| self.entry(position))
     }
 
-    /// Returns the position of the entry for `name`, whose hash is `hash`.
     #[inline]
     pub(crate) fn find(&self, hash: u64, name: Name<'_>) -> Option<usize> {
         let hash = lookup_hash(hash);
@@ -209,7 +200,6 @@ impl Table {
         self.find_by(hash, |it| it.expiry() == expiry || it.first_field_deadline() == expiry)
     }
 
-    /// An entry whose name has this `hash`.
     pub(crate) fn find_by_hash(&self, hash: u64) -> Option<&Entry> {
         self.find_by(hash, |_| true)
     }
@@ -249,7 +239,7 @@ impl Table {
 
     /// Returns the entry at `position` for writing, with the totals that the caller must update.
     #[inline]
-    pub(crate) fn entry_mut(&mut self, position: usize) -> (&mut Entry, &mut Sums) {
+    pub(crate) fn entry_mut(&mut self, position: usize) -> (&mut Entry, &mut Totals) {
         match self {
             Self::Small(few) => {
                 let few = Rc::make_mut(few);
@@ -271,7 +261,7 @@ impl Table {
     fn push_entry(&mut self, entry: Entry) -> usize {
         let position = self.len();
         match self {
-            Self::Small(few) if position < SMALL_MAX => Rc::make_mut(few).push(entry),
+            Self::Small(few) if position < SMALL_TABLE_KEYS_MAX => Rc::make_mut(few).push(entry),
             Self::Small(few) => {
                 let mut many = IndexedTable { totals: few.totals, ..IndexedTable::default() };
                 Rc::make_mut(few).entries.iter_mut().for_each(|old| many.push(mem::take(old)));
@@ -291,7 +281,7 @@ impl Table {
         }
     }
 
-    /// The reverse of [`Self::remove`]: the entry at `position` goes to the end again.
+    /// Undoes [`Self::remove`]: reinserts `entry` at `position`, and moves the displaced entry back to the end.
     pub(crate) fn undo_remove(&mut self, position: usize, entry: Entry) {
         let last = self.push_entry(entry);
         match self {
@@ -306,7 +296,7 @@ impl Table {
     }
 }
 
-/// The steps of a lookup, for [`prefetch_keys`](crate::slots::prefetch_keys). The loaded words are meaningless.
+/// Lookup stages for [`prefetch_keys`](crate::slots::prefetch_keys), which load data only to warm the CPU cache.
 impl Table {
     /// Loads the headers of the hash index and of the block list into the cache.
     #[inline]
@@ -326,7 +316,7 @@ impl Table {
         }
     }
 
-    /// The position that a key of this hash probably has, or would follow. Reads no entry.
+    /// Guesses the position of the key with `hash` without reading entries. Defaults to the last position.
     #[inline]
     pub(crate) fn likely_position(&self, hash: u64) -> Option<usize> {
         let hash = lookup_hash(hash);
@@ -374,7 +364,6 @@ impl Table {
         }
     }
 
-    /// Returns the first entry to expire among those for which `fits` is true.
     pub(crate) fn first_expiry_where(&self, fits: &dyn Fn(Expiry) -> bool) -> Option<Expiry> {
         match self {
             Self::Small(_) => deadlines::first_expiry_where(self.block(0), fits),
@@ -397,7 +386,7 @@ impl Table {
     }
 }
 
-impl Sums {
+impl Totals {
     /// Replaces an entry's old size and hash with its new ones.
     #[inline]
     pub(crate) fn replace(&mut self, (old, new): (MemoryCost, MemoryCost), hashes: (u64, u64)) {
@@ -414,7 +403,7 @@ impl SmallTable {
         tags.into_iter().position(|(&found, entry)| found == tag && entry.has_name(name))
     }
 
-    /// Returns the first position with the tag of `hash`, or `SMALL_MAX`. Branch-free, to avoid mispredictions.
+    /// Returns the first position with the fingerprint of `hash`, or `SMALL_TABLE_KEYS_MAX`. Branch-free, to avoid mispredictions.
     #[inline]
     fn first_match(&self, hash: u32) -> usize {
         let matches = self.fingerprints.map(|found| u8::from(found == hash_fingerprint(hash)));
@@ -449,7 +438,7 @@ impl IndexedTable {
         }
     }
 
-    /// Swap-removes the entry at `position`. Panics if there is none.
+    /// Swap-removes the entry at `position`.
     ///
     /// # Panics
     /// If there is no entry at `position`: a bug of the caller's.
@@ -512,7 +501,7 @@ const fn hash_fingerprint(hash: u32) -> u8 {
 mod tests {
     use super::*;
 
-    const META: Meta = Meta { version: 1, expiry: 0 };
+    const SAMPLE_META: Meta = Meta { version: 1, expiry: 0 };
 
     /// A reference model: a plain vector in the table's order, searched linearly.
     #[derive(Default)]
@@ -524,7 +513,7 @@ mod tests {
             let mut rng = fastrand::Rng::with_seed(keys);
             let (mut table, mut model) = (Table::new(), Model::default());
             for step in 0..6_000 {
-                // Phases of growth and of decline, so that the index is built, shrunk and emptied.
+                // Alternate between growing and shrinking the table, so that its index is built, shrunk and emptied.
                 let growing = step / 1_500 % 2 == 0;
                 let key = match rng.u64(..keys) {
                     0 => Vec::new(),
@@ -540,11 +529,11 @@ mod tests {
                         model.0.swap_remove(at);
                     }
                     Some(at) => {
-                        table.entry_mut(at).0.set(&value, META);
+                        table.entry_mut(at).0.set(&value, SAMPLE_META);
                         model.0[at].1 = value.to_vec();
                     }
                     None if growing => {
-                        assert_eq!(table.push(name, &value, META), model.0.len());
+                        assert_eq!(table.push(name, &value, SAMPLE_META), model.0.len());
                         model.0.push((key, value.to_vec()));
                     }
                     None => {}
@@ -557,14 +546,14 @@ mod tests {
 
     #[test]
     fn a_clone_does_not_see_later_writes() {
-        for keys in [1, SMALL_MAX, SMALL_MAX + 1, 50] {
+        for keys in [1, SMALL_TABLE_KEYS_MAX, SMALL_TABLE_KEYS_MAX + 1, 50] {
             let mut table = Table::new();
             for key in 0..keys {
-                table.push(Name::of_key(&key.to_le_bytes()), b"old", META);
+                table.push(Name::of_key(&key.to_le_bytes()), b"old", SAMPLE_META);
             }
             let frozen = table.clone();
-            table.entry_mut(0).0.set(b"new", META);
-            table.push(Name::of_key(b"another"), b"new", META);
+            table.entry_mut(0).0.set(b"new", SAMPLE_META);
+            table.push(Name::of_key(b"another"), b"new", SAMPLE_META);
             table.remove(0);
             assert_eq!(frozen.len(), keys);
             for (position, entry) in frozen.entries().enumerate() {

@@ -6,17 +6,16 @@
 use sunstar_base::Slot;
 use sunstar_base::locked_key::{LockedKey, bytes_of};
 
-/// The name prefix of a `WATCH` mark on an absent key.
-pub(crate) const WATCH: u8 = b'?';
+pub(crate) const WATCH_PREFIX: u8 = b'?';
 
 /// The name prefix of a call, reply or value that is stored temporarily for a chunked transfer.
-pub const STAGED: u8 = b'&';
+pub const STAGED_PREFIX: u8 = b'&';
 
 /// The name prefix of a blocked client's record.
-pub const WAITER: u8 = b'!';
+pub const WAITER_PREFIX: u8 = b'!';
 
 /// The name prefix of a key's queue of blocked clients.
-pub const WAITERS: u8 = b'>';
+pub const WAIT_QUEUE_PREFIX: u8 = b'>';
 
 /// The name of a slot's prepare record. For a range, it is stored in the first slot, with the last slot appended.
 pub const PREPARE: u8 = b'#';
@@ -31,7 +30,7 @@ pub const FENCE: u8 = b'|';
 pub(crate) const SLOT_LOCK: u8 = b'~';
 
 /// The name prefix of a key lock. The lock's kind, owner, rank and keys follow.
-pub const LOCK: u8 = b'@';
+pub const KEY_LOCK: u8 = b'@';
 
 /// The name of the cluster's function libraries. It holds a tag that changes with the content, then the libraries.
 pub const LIBRARIES: &[u8] = b"$libraries";
@@ -40,11 +39,22 @@ pub const LIBRARIES: &[u8] = b"$libraries";
 pub(crate) fn is_transient(name: &[u8]) -> bool {
     matches!(
         name,
-        [WATCH | STAGED | WAITER | WAITERS | PREPARE | DECISION | FENCE | SLOT_LOCK | LOCK, ..]
+        [
+            WATCH_PREFIX
+                | STAGED_PREFIX
+                | WAITER_PREFIX
+                | WAIT_QUEUE_PREFIX
+                | PREPARE
+                | DECISION
+                | FENCE
+                | SLOT_LOCK
+                | KEY_LOCK,
+            ..
+        ]
     )
 }
 
-/// The name of the decision of the transaction with this nonce.
+/// Returns the record name of the commit decision of the transaction with this nonce.
 pub fn decision_name(nonce: u64) -> [u8; 9] {
     let mut name = [DECISION; 9];
     name[1..].copy_from_slice(&nonce.to_le_bytes());
@@ -53,7 +63,7 @@ pub fn decision_name(nonce: u64) -> [u8; 9] {
 
 /// Returns the record name of staged value `number` of the transaction `nonce`.
 pub fn staged_value_name(nonce: u64, number: u32) -> Vec<u8> {
-    [&[STAGED][..], &nonce.to_le_bytes(), &number.to_le_bytes()].concat()
+    [&[STAGED_PREFIX][..], &nonce.to_le_bytes(), &number.to_le_bytes()].concat()
 }
 
 /// Returns the name of the prepare record of one slot, or of a range that ends at `last`.

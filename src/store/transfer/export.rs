@@ -21,9 +21,9 @@
 
 use sunstar_base::{Index, Rules, Slot, WallTime};
 
-use super::piece::{Change, Header, mark_last};
+use super::piece::{Change, Header, mark_last_piece};
 use crate::collection::DiffCursor;
-use crate::slots::{HasTables, unshared};
+use crate::slots::{HasTables, unshared_bytes};
 use crate::table::Table;
 
 /// A copy-on-write snapshot of one slot. Cheap to create and to clone.
@@ -35,20 +35,19 @@ pub struct SlotExport {
     is_frozen: bool,
     /// The slot's clock at the export. Keys expired by then must not reappear in a group whose clock is behind.
     slot_time: WallTime,
-    /// The cluster version rules that select the memory accounting.
-    rules: Rules,
+    version_rules: Rules,
 }
 
 impl SlotExport {
     /// Creates an export of `table`. `is_final` means that the slot is frozen, and `time` is the slot's clock.
     pub const fn new(slot: Slot, table: Table, is_frozen: bool, slot_time: WallTime) -> Self {
-        Self { slot, table, is_frozen, slot_time, rules: Rules::NEWEST }
+        Self { slot, table, is_frozen, slot_time, version_rules: Rules::NEWEST }
     }
 
-    /// Returns this export with its memory accounted under `rules`.
+    /// Returns this export with its memory accounted under `version_rules`.
     #[must_use]
-    pub fn with_rules(self, rules: Rules) -> Self {
-        Self { rules, ..self }
+    pub fn with_rules(self, version_rules: Rules) -> Self {
+        Self { version_rules, ..self }
     }
 
     /// Creates an export for a backup instead of a migration. `None` means an empty table.
@@ -68,7 +67,7 @@ impl SlotExport {
 
     /// Bytes of keys and values, with a fixed overhead for each key.
     pub fn bytes(&self) -> u64 {
-        self.table.totals().bytes.new(self.rules)
+        self.table.totals().bytes.new(self.version_rules)
     }
 
     /// A hash of the keys and their values, whatever their order.
@@ -77,7 +76,7 @@ impl SlotExport {
     }
 
     /// Returns the chunks of a full transfer for the migration that started at log index `arrival`.
-    pub fn contents(&self, arrival: Index) -> SlotPieces {
+    pub fn all_chunks(&self, arrival: Index) -> SlotPieces {
         SlotPieces::new(arrival, 0, Table::new(), self)
     }
 
@@ -102,14 +101,13 @@ pub struct SlotPieces {
     /// The content that the destination has after this round.
     new_table: Table,
     /// Where the diff continues, or `None` after the last chunk.
-    position: Option<Next>,
+    position: Option<Scan>,
 }
 
-/// A position in the diff of two tables.
 #[derive(Clone, Copy)]
-enum Next {
+enum Scan {
     /// Checks whether the two tables share this block.
-    Block(usize),
+    Compare(usize),
     /// Scans the old table from this block and offset, for keys that were removed.
     OldKeys(usize, usize),
     /// Scans the new table from this block and offset, for keys that were added or changed.
@@ -118,7 +116,7 @@ enum Next {
 
 impl SlotPieces {
     fn new(import_id: Index, sequence: u64, old_table: Table, new_table: &SlotExport) -> Self {
-        let SlotExport { slot, table: new_table, is_frozen: is_final, slot_time: time, .. } =
+        let SlotExport { slot, table: new_table, is_frozen: is_final, slot_time, .. } =
             new_table.clone();
         let (before, after) = (old_table.totals().content_hash, new_table.totals().content_hash);
         let header = Header {
@@ -129,20 +127,21 @@ impl SlotPieces {
             sequence,
             old_hash: before,
             new_hash: after,
-            time,
+            slot_time,
         };
-        Self { header, old_table, new_table, position: Some(Next::Block(0)) }
+        Self { header, old_table, new_table, position: Some(Scan::Compare(0)) }
     }
 
     /// Returns the sequence number of the next chunk.
-    pub const fn number(&self) -> u64 {
+    pub const fn sequence(&self) -> u64 {
         self.header.sequence
     }
 
     /// Estimates the memory that this round retains beyond the live tables of `owner`.
     pub fn retained_bytes(&self, owner: &impl HasTables) -> u64 {
         let present = owner.slot_tables().table(self.header.slot);
-        unshared(&self.old_table, Some(&self.new_table)) + unshared(&self.new_table, present)
+        unshared_bytes(&self.old_table, Some(&self.new_table))
+            + unshared_bytes(&self.new_table, present)
     }
 
     /// Returns whether the last chunk has been produced.
@@ -163,53 +162,52 @@ impl SlotPieces {
             self.position =
                 self.write_next(next, about_bytes.saturating_sub(piece.len()), &mut piece);
             // A value that stops part-way has exhausted this chunk's size or work budget.
-            if matches!(self.position, Some(Next::NewKeys(.., at)) if at != DiffCursor::default()) {
+            if matches!(self.position, Some(Scan::NewKeys(.., at)) if at != DiffCursor::default()) {
                 break;
             }
         }
         self.header.sequence += 1;
         if self.position.is_none() {
-            mark_last(&mut piece);
+            mark_last_piece(&mut piece);
             (self.old_table, self.new_table) = (Table::new(), Table::new());
         }
         Some(piece)
     }
 
     /// Writes at most one record, and returns the next diff position.
-    fn write_next(&self, next: Next, room: usize, out: &mut Vec<u8>) -> Option<Next> {
+    fn write_next(&self, next: Scan, room: usize, out: &mut Vec<u8>) -> Option<Scan> {
         let (from, to) = (&self.old_table, &self.new_table);
         match next {
-            Next::Block(block) if block >= from.block_count().max(to.block_count()) => None,
-            Next::Block(block) if from.shares_block(to, block) => Some(Next::Block(block + 1)),
-            Next::Block(block) => Some(Next::OldKeys(block, 0)),
-            Next::OldKeys(block, at) => {
+            Scan::Compare(block) if block >= from.block_count().max(to.block_count()) => None,
+            Scan::Compare(block) if from.shares_block(to, block) => Some(Scan::Compare(block + 1)),
+            Scan::Compare(block) => Some(Scan::OldKeys(block, 0)),
+            Scan::OldKeys(block, at) => {
                 let Some(entry) = from.block(block).get(at) else {
-                    return Some(Next::NewKeys(block, 0, DiffCursor::default()));
+                    return Some(Scan::NewKeys(block, 0, DiffCursor::default()));
                 };
                 let name = entry.name();
                 if to.get(name).is_none() {
                     Change::Remove { name }.write(out);
                 }
-                Some(Next::OldKeys(block, at + 1))
+                Some(Scan::OldKeys(block, at + 1))
             }
-            Next::NewKeys(block, at, progress) => {
+            Scan::NewKeys(block, at, progress) => {
                 let Some(entry) = to.block(block).get(at) else {
-                    return Some(Next::Block(block + 1));
+                    return Some(Scan::Compare(block + 1));
                 };
                 let name = entry.name();
                 let old = from.get(name);
                 if !old.is_some_and(|old| old.has_same_content(entry)) {
-                    let (form, value, rest) = entry.encode_part(old, progress, room);
-                    Change::Put { name, meta: entry.meta(), form, value: &value }.write(out);
+                    let (format, value, rest) = entry.encode_part(old, progress, room);
+                    Change::Put { name, meta: entry.meta(), format, value: &value }.write(out);
                     if let Some(rest) = rest {
-                        return Some(Next::NewKeys(block, at, rest));
+                        return Some(Scan::NewKeys(block, at, rest));
                     }
                 }
-                Some(Next::NewKeys(block, at + 1, DiffCursor::default()))
+                Some(Scan::NewKeys(block, at + 1, DiffCursor::default()))
             }
         }
     }
 }
 
-/// The largest initial capacity of a chunk's buffer.
 const INITIAL_CAPACITY_MAX: usize = 1 << 20;

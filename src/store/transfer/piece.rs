@@ -7,10 +7,9 @@ use sunstar_base::{ClusterVersion, Index, Slot, WallTime};
 
 use crate::collection::{Format, PART_BYTES_MAX};
 use crate::encoding::{Reader, UnexpectedEnd};
-use crate::table::records::WAITER;
+use crate::table::records::WAITER_PREFIX;
 use crate::table::{Meta, Name, VERSION_END};
 
-/// The oldest supported format version.
 const OLDEST_FORMAT: u16 = 2;
 
 /// The format for collections, blocked clients, databases and scripts, added in cluster version 3.
@@ -29,17 +28,15 @@ const FLAGS_OFFSET: usize = 4;
 
 const TIME_OFFSET: usize = FLAGS_OFFSET + 1 + 4 * size_of::<u64>();
 
-/// The header flag of the last chunk of a transfer round.
 const LAST_PIECE_FLAG: u8 = 1;
 
 /// The header flag of a round that was exported from a frozen slot.
 const FINAL_ROUND_FLAG: u8 = 2;
 
 /// The type tags of the records in a chunk of slot data.
-const PUT: u8 = 1;
-const REMOVE: u8 = 2;
+const PUT_TAG: u8 = 1;
+const REMOVE_TAG: u8 = 2;
 
-/// The record flag of a key that has an expiry.
 const EXPIRES_FLAG: u8 = 2;
 
 /// Why a chunk of slot data is malformed.
@@ -54,7 +51,7 @@ pub enum PieceError {
     /// The slot number is out of range.
     #[error("it is of slot {0}, which does not exist")]
     BadSlot(u16),
-    /// A flag that is not known.
+    /// The chunk of slot data contains an unknown flag.
     #[error("it has unknown flags {0:#04x}")]
     BadFlags(u8),
     /// A record of unknown kind.
@@ -103,36 +100,38 @@ pub struct Header {
     /// The slot's content hash after this transfer round.
     pub new_hash: u64,
     /// The slot's clock when the chunk was sent.
-    pub time: WallTime,
+    pub slot_time: WallTime,
 }
 
 impl Header {
-    /// Encodes the header without `is_last`, which [`mark_last`] sets afterwards.
+    /// Encodes the header without `is_last`, which [`mark_last_piece`] sets afterwards.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&OLDEST_FORMAT.to_le_bytes());
         out.extend_from_slice(&self.slot.number().to_le_bytes());
         out.push(if self.is_final { FINAL_ROUND_FLAG } else { 0 });
-        for word in [self.import_id.0, self.sequence, self.old_hash, self.new_hash, self.time.0] {
+        for word in
+            [self.import_id.0, self.sequence, self.old_hash, self.new_hash, self.slot_time.0]
+        {
             out.extend_from_slice(&word.to_le_bytes());
         }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, PieceError> {
-        let format = u16::from_le_bytes(reader.array()?);
+        let format = u16::from_le_bytes(reader.take_array()?);
         if !(OLDEST_FORMAT..=FORMAT_V6).contains(&format) {
             return Err(PieceError::Format(format));
         }
-        let slot = u16::from_le_bytes(reader.array()?);
+        let slot = u16::from_le_bytes(reader.take_array()?);
         let slot = Slot::new(slot).ok_or(PieceError::BadSlot(slot))?;
-        let flags = u8::from_le_bytes(reader.array()?);
+        let flags = u8::from_le_bytes(reader.take_array()?);
         if flags & !(LAST_PIECE_FLAG | FINAL_ROUND_FLAG) != 0 {
             return Err(PieceError::BadFlags(flags));
         }
         let (is_last, is_final) = (flags & LAST_PIECE_FLAG != 0, flags & FINAL_ROUND_FLAG != 0);
         let (import_id, sequence) = (Index(reader.u64()?), reader.u64()?);
         let (old_hash, new_hash) = (reader.u64()?, reader.u64()?);
-        let time = WallTime(reader.u64()?);
-        Ok(Self { slot, is_last, is_final, import_id, sequence, old_hash, new_hash, time })
+        let slot_time = WallTime(reader.u64()?);
+        Ok(Self { slot, is_last, is_final, import_id, sequence, old_hash, new_hash, slot_time })
     }
 }
 
@@ -146,7 +145,7 @@ pub struct PieceAddress {
     /// The chunk's sequence number within the migration.
     pub sequence: u64,
     /// Whether the slot can be served once this chunk and all earlier ones are applied.
-    pub completes: bool,
+    pub completes_slot: bool,
     /// Whether the source was already frozen, so that no group is serving the slot.
     pub is_final: bool,
 }
@@ -159,7 +158,7 @@ impl PieceAddress {
     pub fn parse(piece: &[u8]) -> Result<Self, PieceError> {
         let Header { slot, is_last, is_final, import_id, sequence, .. } =
             Header::read(&mut Reader(piece))?;
-        Ok(Self { slot, import_id, sequence, completes: is_last && is_final, is_final })
+        Ok(Self { slot, import_id, sequence, completes_slot: is_last && is_final, is_final })
     }
 }
 
@@ -174,8 +173,7 @@ pub fn format_of(piece: &[u8]) -> Option<u16> {
     piece.first_chunk().copied().map(u16::from_le_bytes)
 }
 
-/// Marks an encoded chunk as the last of its round.
-pub(crate) fn mark_last(piece: &mut [u8]) {
+pub(crate) fn mark_last_piece(piece: &mut [u8]) {
     piece[FLAGS_OFFSET] |= LAST_PIECE_FLAG;
 }
 
@@ -194,7 +192,7 @@ pub enum Change<'a> {
         /// The key's version and expiry.
         meta: Meta,
         /// The encoding of `value`.
-        form: Format,
+        format: Format,
         /// The encoded value, or a part of it.
         value: &'a [u8],
     },
@@ -215,9 +213,9 @@ impl<'a> Change<'a> {
         let format = self.min_format().max(format_of(out).expect("the header is written"));
         out[..2].copy_from_slice(&format.to_le_bytes());
         match *self {
-            Self::Put { name, meta: Meta { version, expiry }, form, value } => {
+            Self::Put { name, meta: Meta { version, expiry }, format: form, value } => {
                 let expires = if expiry == 0 { 0 } else { EXPIRES_FLAG };
-                out.extend_from_slice(&[PUT, name.flags() | expires | form.flags()]);
+                out.extend_from_slice(&[PUT_TAG, name.flags() | expires | form.flags()]);
                 out.extend_from_slice(&length(name.written_len()));
                 out.extend_from_slice(&length(value.len()));
                 out.extend_from_slice(&version.to_le_bytes());
@@ -228,7 +226,7 @@ impl<'a> Change<'a> {
                 out.extend_from_slice(value);
             }
             Self::Remove { name } => {
-                out.extend_from_slice(&[REMOVE, name.flags()]);
+                out.extend_from_slice(&[REMOVE_TAG, name.flags()]);
                 out.extend_from_slice(&length(name.written_len()));
                 name.write(out);
             }
@@ -237,12 +235,12 @@ impl<'a> Change<'a> {
 
     fn read(reader: &mut Reader<'a>, format: u16) -> Result<Self, PieceError> {
         let (is_typed, is_long) = (format >= FORMAT_V3, format >= FORMAT_V4);
-        let [kind, flags] = reader.array()?;
+        let [kind, flags] = reader.take_array()?;
         let known = match kind {
-            PUT if is_typed => Name::FLAGS | EXPIRES_FLAG | Format::FLAGS,
-            PUT => Name::RECORD_FLAG | EXPIRES_FLAG,
-            REMOVE if is_typed => Name::FLAGS,
-            REMOVE => Name::RECORD_FLAG,
+            PUT_TAG if is_typed => Name::FLAGS_MASK | EXPIRES_FLAG | Format::FLAGS_MASK,
+            PUT_TAG => Name::RECORD_FLAG | EXPIRES_FLAG,
+            REMOVE_TAG if is_typed => Name::FLAGS_MASK,
+            REMOVE_TAG => Name::RECORD_FLAG,
             kind => return Err(PieceError::UnknownRecord(kind)),
         };
         if flags & !known != 0 {
@@ -250,12 +248,14 @@ impl<'a> Change<'a> {
         }
         let name_of = |bytes| Name::read(flags, bytes).ok_or(PieceError::BadFlags(flags));
         let key_max = if is_long { LONG_KEY_MAX } else { KEY_MAX };
-        let key_length =
-            read_length(reader, key_max + usize::from(flags & Name::FLAGS > Name::RECORD_FLAG))?;
-        if kind == REMOVE {
+        let key_length = read_length(
+            reader,
+            key_max + usize::from(flags & Name::FLAGS_MASK > Name::RECORD_FLAG),
+        )?;
+        if kind == REMOVE_TAG {
             return Ok(Self::Remove { name: name_of(reader.take(key_length)?)? });
         }
-        let is_string = !is_typed || flags & (Name::RECORD_FLAG | Format::FLAGS) == 0;
+        let is_string = !is_typed || flags & (Name::RECORD_FLAG | Format::FLAGS_MASK) == 0;
         let value_length = read_length(reader, if is_string { VALUE_MAX } else { PART_BYTES_MAX })?;
         let version = reader.u64()?;
         let expiry = if flags & EXPIRES_FLAG == 0 { 0 } else { reader.u64()? };
@@ -273,16 +273,15 @@ impl<'a> Change<'a> {
         if matches!(form, Format::FirstStringPart | Format::NextStringPart) && !name.is_record {
             read_length(&mut Reader(value), LONG_VALUE_MAX)?;
         }
-        Ok(Self::Put { name, meta, form, value })
+        Ok(Self::Put { name, meta, format: form, value })
     }
 
-    /// Returns the oldest format version that can encode this change.
     fn min_format(&self) -> u16 {
         match *self {
-            Self::Put { form, value, .. } if form.needs_version_6(value) => FORMAT_V6,
-            Self::Put { form, value, .. } if form.needs_version_5(value) => FORMAT_V5,
+            Self::Put { format, value, .. } if format.needs_version_6(value) => FORMAT_V6,
+            Self::Put { format, value, .. } if format.needs_version_5(value) => FORMAT_V5,
             _ if self.name().key.len() > KEY_MAX => FORMAT_V4,
-            Self::Put { form, value, .. } if form.needs_version_4(value) => FORMAT_V4,
+            Self::Put { format, value, .. } if format.needs_version_4(value) => FORMAT_V4,
             _ if self.needs_version_3() => FORMAT_V3,
             _ => OLDEST_FORMAT,
         }
@@ -290,10 +289,10 @@ impl<'a> Change<'a> {
 
     /// Returns whether the change needs cluster version 3, which also introduced records without an expiry.
     fn needs_version_3(&self) -> bool {
-        let Self::Put { name, meta, form, .. } = *self else { return self.name().database != 0 };
-        form != Format::String
+        let Self::Put { name, meta, format, .. } = *self else { return self.name().database != 0 };
+        format != Format::String
             || name.database != 0
-            || name.is_record && (meta.expiry == 0 || name.key.starts_with(&[WAITER]))
+            || name.is_record && (meta.expiry == 0 || name.key.starts_with(&[WAITER_PREFIX]))
     }
 
     const fn name(&self) -> Name<'a> {
@@ -305,7 +304,7 @@ impl<'a> Change<'a> {
 
 /// Reads a length, and rejects it if it exceeds `max`.
 fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, PieceError> {
-    let length = u32::from_le_bytes(reader.array()?);
+    let length = u32::from_le_bytes(reader.take_array()?);
     match usize::try_from(length) {
         Ok(length) if length <= max => Ok(length),
         _ => Err(PieceError::TooLong(length)),
@@ -365,10 +364,10 @@ mod tests {
 
     use super::*;
 
-    fn header() -> Header {
+    fn sample_header() -> Header {
         let (slot, import_id) = (Slot::of_key(b"{a}"), Index(0x42));
         let (old_hash, new_hash) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
-        let time = WallTime(0x2122_2324_2526_2728);
+        let slot_time = WallTime(0x2122_2324_2526_2728);
         Header {
             slot,
             is_last: false,
@@ -377,42 +376,42 @@ mod tests {
             sequence: 3,
             old_hash,
             new_hash,
-            time,
+            slot_time,
         }
     }
 
-    const PERSISTENT: Meta = Meta { version: 0x31, expiry: 0 };
-    const EXPIRING: Meta = Meta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
+    const PERSISTENT_META: Meta = Meta { version: 0x31, expiry: 0 };
+    const EXPIRING_META: Meta = Meta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
 
     const CHANGES: [Change<'static>; 4] = [
         Change::Put {
             name: Name::of_key(b"{a}one"),
-            meta: PERSISTENT,
-            form: Format::String,
+            meta: PERSISTENT_META,
+            format: Format::String,
             value: b"1",
         },
         Change::Remove { name: Name::of_key(b"{a}two") },
         Change::Put {
             name: Name::of_key(b"{a}"),
-            meta: PERSISTENT,
-            form: Format::String,
+            meta: PERSISTENT_META,
+            format: Format::String,
             value: b"",
         },
         Change::Put {
             name: Name::of_record(b"told"),
-            meta: EXPIRING,
-            form: Format::String,
+            meta: EXPIRING_META,
+            format: Format::String,
             value: b"OK",
         },
     ];
 
     fn encoded_piece() -> Vec<u8> {
         let mut bytes = Vec::new();
-        header().write(&mut bytes);
+        sample_header().write(&mut bytes);
         for change in CHANGES {
             change.write(&mut bytes);
         }
-        mark_last(&mut bytes);
+        mark_last_piece(&mut bytes);
         bytes
     }
 
@@ -422,7 +421,7 @@ mod tests {
         let bytes =
             hex_dump::bytes(include_str!("../../../schema/slot.hex"), encoded_piece().len());
         let piece = Piece::parse(&bytes).expect("as it was written");
-        assert_eq!(piece.header, Header { is_last: true, ..header() });
+        assert_eq!(piece.header, Header { is_last: true, ..sample_header() });
         assert!(piece.changes().eq(CHANGES));
     }
 
@@ -453,9 +452,9 @@ mod tests {
         assert_eq!(error(46, &[4]), Some(PieceError::BadFlags(4)));
         assert_eq!(error(47, &[0xff; 4]), Some(PieceError::TooLong(u32::MAX)));
         assert_eq!(error(51, &[1, 0, 0x10]), Some(PieceError::TooLong((1 << 20) + 1)));
-        assert_eq!(error(64, b"b"), Some(PieceError::BadKey(header().slot)));
+        assert_eq!(error(64, b"b"), Some(PieceError::BadKey(sample_header().slot)));
         let version = 0x4000_0000_0000_0031;
         assert_eq!(error(62, &[0x40]), Some(PieceError::BadMeta { version, expiry: 0 }));
-        assert_eq!(error(63, b"b"), Some(PieceError::BadKey(header().slot)));
+        assert_eq!(error(63, b"b"), Some(PieceError::BadKey(sample_header().slot)));
     }
 }

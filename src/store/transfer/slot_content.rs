@@ -43,7 +43,7 @@ impl PieceSummary {
     pub fn parse(bytes: &[u8]) -> Result<Self, PieceError> {
         let piece = Piece::parse(bytes)?;
         let hashes = piece.changes().map(|change| match change {
-            Change::Put { name, meta, form, value } => name.record_hash(form, value, meta),
+            Change::Put { name, meta, format, value } => name.record_hash(format, value, meta),
             Change::Remove { .. } => 0,
         });
         let Header { slot, sequence, is_last, old_hash, new_hash, .. } = piece.header;
@@ -97,8 +97,8 @@ impl SlotContent {
         }
         for change in piece.changes() {
             match change {
-                Change::Put { name, meta, form, value } => {
-                    self.put(name, |entry| entry.load(form, value, meta, LazyFree::default()));
+                Change::Put { name, meta, format, value } => {
+                    self.put(name, |entry| entry.load(format, value, meta, LazyFree::default()));
                 }
                 Change::Remove { name } => self.remove(name),
             }
@@ -118,7 +118,7 @@ impl SlotContent {
     /// A hash of what a restore preserves: keys, values, expiries and the results of `ONCE`.
     pub fn digest(&self) -> u64 {
         let hash = |it: &Entry| with_version(it, 0).content_hash();
-        self.persistent().map(hash).fold(0, u64::wrapping_add)
+        self.persistent_entries().map(hash).fold(0, u64::wrapping_add)
     }
 
     /// Returns the number of user keys.
@@ -158,7 +158,8 @@ impl SlotContent {
 
     /// The earliest expiry of any key, field or record, in the slot's time.
     pub fn first_expiry(&self) -> Option<u64> {
-        let deadlines = self.persistent().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
+        let deadlines =
+            self.persistent_entries().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
         deadlines.filter(|&expiry| expiry != 0).min()
     }
 
@@ -171,14 +172,15 @@ impl SlotContent {
         let database = DatabaseMap::from_table(&self.table).stored_number(0);
         let first = first.map(|(key, value)| (Name { database, ..Name::of_key(key) }, value));
         let mut restored = Self::new(self.slot);
-        // Put the `SWAPDB` mapping first, or `first` would appear in the wrong database until the last chunk arrives.
+        // Store the `SWAPDB` mapping before the key `first`, or that key is in the wrong database until the last chunk.
         if let Some(order) = self.table.get(DB_MAP) {
             restored.put(DB_MAP, |new| *new = with_version(order, version));
         }
         if let Some((name, value)) = first {
             restored.put(name, |entry| entry.set(value, Meta { version, expiry: 0 }));
         }
-        for entry in self.persistent().filter(|it| first.is_none_or(|(name, _)| name != it.name()))
+        for entry in
+            self.persistent_entries().filter(|it| first.is_none_or(|(name, _)| name != it.name()))
         {
             restored.put(entry.name(), |new| *new = with_version(entry, version));
         }
@@ -191,7 +193,7 @@ impl SlotContent {
     }
 
     /// Returns all entries except transient records, such as watch marks and waiters, which belong to connections.
-    fn persistent(&self) -> impl Iterator<Item = &Entry> {
+    fn persistent_entries(&self) -> impl Iterator<Item = &Entry> {
         self.table.entries().filter(|entry| !entry.name().is_marker())
     }
 

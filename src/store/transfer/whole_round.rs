@@ -37,14 +37,14 @@ impl<'a> StreamedSlot<'a> {
         let mut round = Self { pieces, records: SlotContent::new(slot), key_count: 0, digest: 0 };
         for_each_piece(pieces, 0, |_, changes| {
             for &change in changes {
-                let Change::Put { name, meta, form, value } = change else { continue };
+                let Change::Put { name, meta, format, value } = change else { continue };
                 if name.is_record {
-                    round.records.put(name, |it| it.load(form, value, meta, LazyFree::default()));
-                } else if !form.is_continuation() {
+                    round.records.put(name, |it| it.load(format, value, meta, LazyFree::default()));
+                } else if !format.is_continuation() {
                     round.key_count += 1;
                 }
                 if !name.is_marker() {
-                    let hash = name.record_hash(form, value, Meta { version: 0, ..meta });
+                    let hash = name.record_hash(format, value, Meta { version: 0, ..meta });
                     round.digest = round.digest.wrapping_add(hash);
                 }
             }
@@ -69,7 +69,7 @@ impl<'a> StreamedSlot<'a> {
     }
 
     /// Writes all keys, adding `ahead_ms` to deadlines to get Unix times. Calls `disputed` with the key of each stream
-    /// that [`sunstar_rdb::Element::depends_on_version`] flags.
+    /// that [`sunstar_rdb::Element::has_versioned_encoding`] flags.
     ///
     /// # Errors
     /// If a chunk cannot be read, or the writer fails.
@@ -82,7 +82,7 @@ impl<'a> StreamedSlot<'a> {
         let order = DatabaseMap::from_table(self.records.table());
         for_each_piece(self.pieces, 0, |number, changes| {
             for (at, &change) in changes.iter().enumerate() {
-                let Change::Put { name, meta: Meta { expiry, .. }, form, value } = change else {
+                let Change::Put { name, meta: Meta { expiry, .. }, format, value } = change else {
                     continue;
                 };
                 let database = (0..DATABASES).find(|&it| order.stored_number(it) == name.database);
@@ -90,20 +90,20 @@ impl<'a> StreamedSlot<'a> {
                 let date = (expiry != 0).then(|| ahead_ms.saturating_add_unsigned(expiry));
                 let parts: PartSource<'_> = &|visit| {
                     visit(value)?;
-                    if visit_continuations(form, &changes[at + 1..], visit)? {
+                    if visit_continuations(format, &changes[at + 1..], visit)? {
                         for_each_piece(self.pieces, number + 1, |_, later| {
-                            visit_continuations(form, later, visit)
+                            visit_continuations(format, later, visit)
                         })?;
                     }
                     Ok(())
                 };
-                writer.select(database);
-                match form {
+                writer.select_database(database);
+                match format {
                     Format::String => writer.string(name.key, value, date)?,
                     Format::Packed(_) => {
-                        let entry = Entry::from_part(form, value);
+                        let entry = Entry::from_part(format, value);
                         let small = entry.collection().expect("it is packed").to_rdb();
-                        writer.collection(name.key, &small, date)?;
+                        writer.write_collection(name.key, &small, date)?;
                     }
                     Format::FirstPart(kind) => {
                         if write_parts(writer, name.key, date, kind, parts, ahead_ms)? {
@@ -150,7 +150,7 @@ fn visit_continuations(
     };
     for change in changes {
         match *change {
-            Change::Put { form, value, .. } if form == next => visit(value)?,
+            Change::Put { format, value, .. } if format == next => visit(value)?,
             _ => return Ok(false),
         }
     }
@@ -165,7 +165,7 @@ fn write_long_string(
 ) -> io::Result<()> {
     let (mut length, mut written) = (0, 0);
     parts(&mut |part| {
-        length = length.max(StringPart::trusted(part).string_len());
+        length = length.max(StringPart::parse_trusted(part).string_len());
         Ok(())
     })?;
     writer.begin_string(key, length, expiry_ms);
@@ -174,13 +174,13 @@ fn write_long_string(
         let disorder = || io::Error::new(ErrorKind::InvalidData, "blocks are out of order");
         let gap = offset.checked_sub(written).ok_or_else(disorder)?;
         for start in (0..gap).step_by(ZEROS.len()) {
-            writer.string_bytes(&ZEROS[..ZEROS.len().min(gap - start)])?;
+            writer.append_string_bytes(&ZEROS[..ZEROS.len().min(gap - start)])?;
         }
         written = offset + bytes.len();
-        writer.string_bytes(bytes)
+        writer.append_string_bytes(bytes)
     };
     parts(&mut |part| {
-        StringPart::trusted(part).extents().try_for_each(|(at, bytes)| write_at(at, bytes))
+        StringPart::parse_trusted(part).extents().try_for_each(|(at, bytes)| write_at(at, bytes))
     })?;
     write_at(length, &[])
 }

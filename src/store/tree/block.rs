@@ -27,28 +27,27 @@ const ITEM_SPAN_BYTES: usize = 4;
 const WORD_BYTES: usize = 8;
 const CACHE_LINE_BYTES: usize = 64;
 
-/// The largest block, and the most items that its header can count.
-const BYTES_MAX: usize = (2 << 10) - ALLOCATION_OVERHEAD;
+/// The maximum size of a block in bytes, and the maximum item count that its header can store.
+const BLOCK_BYTES_MAX: usize = (2 << 10) - ALLOCATION_OVERHEAD;
 const ITEMS_MAX: usize = 255;
 
-/// An insertion shifts all later items, so only appends may grow a block beyond both of these limits.
+/// Once a block exceeds both this size and this item count, it accepts only appends, as insertions shift items.
 const INSERT_SHIFT_BYTES_MAX: usize = (1 << 10) - ALLOCATION_OVERHEAD;
 const INSERT_SHIFT_ITEMS_MAX: usize = 32;
 
 /// The most items that are searched by name without prefetching. A binary search reads at most four of them.
 const NO_PREFETCH_ITEMS_MAX: usize = 15;
 
-/// The largest item that a block can hold.
-pub(super) const ITEM_BYTES_MAX: usize = BYTES_MAX - block_size_for(1, 0, 0);
+pub(super) const ITEM_BYTES_MAX: usize = BLOCK_BYTES_MAX - block_size_for(1, 0, 0);
 
-/// Alternative (items, bytes) limits. A block within either pair is sparse and may be merged.
-const SPARSE: [(usize, usize); 2] = [(64, 496), (15, 888)];
+/// The (item count, bytes) thresholds for merging. A block within either pair is sparse and may be merged.
+const MERGE_AT: [(usize, usize); 2] = [(64, 496), (15, 888)];
 
-// Two sparse blocks must fit in one, even if their sort orders then need the full eight bytes.
-const _: () = assert!(2 * (SPARSE[0].0 * WORD_BYTES + SPARSE[0].1) <= BYTES_MAX);
-const _: () = assert!(2 * (SPARSE[1].0 * WORD_BYTES + SPARSE[1].1) <= BYTES_MAX);
+// Two sparse blocks must fit in one, even if their sort keys then need the full eight bytes.
+const _: () = assert!(2 * (MERGE_AT[0].0 * WORD_BYTES + MERGE_AT[0].1) <= BLOCK_BYTES_MAX);
+const _: () = assert!(2 * (MERGE_AT[1].0 * WORD_BYTES + MERGE_AT[1].1) <= BLOCK_BYTES_MAX);
 
-static ZEROS: [u8; BYTES_MAX] = [0; BYTES_MAX];
+static ZEROS: [u8; BLOCK_BYTES_MAX] = [0; BLOCK_BYTES_MAX];
 
 /// Sorted items, at least one. Clones share the bytes until one of them is written.
 #[derive(Clone)]
@@ -59,10 +58,10 @@ struct Header {
     encoding: SortKeyEncoding,
     len: usize,
     /// The position after the last insertion, where an ascending run would continue. Only a hint for splitting.
-    hint: usize,
+    split_hint: usize,
 }
 
-/// The encoding of a block's sort orders: each is `base + (distance << shift)`, with `width` bytes per distance.
+/// The encoding of a block's numeric sort keys: each is `base + (distance << shift)`, with `width` bytes per distance.
 #[derive(Clone, Copy)]
 struct SortKeyEncoding {
     base: u64,
@@ -70,7 +69,7 @@ struct SortKeyEncoding {
     width: u8,
 }
 
-/// Whether an order encoding covers a wider range than needed, so that a growing block is rarely re-encoded.
+/// Whether a sort key encoding covers a wider range than needed, so that a growing block is rarely re-encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Headroom {
     Spare,
@@ -96,7 +95,7 @@ impl Block {
 
     #[inline]
     pub(super) fn is_sparse(&self) -> bool {
-        SPARSE.iter().any(|&(len_max, size_max)| self.len() <= len_max && self.size() <= size_max)
+        MERGE_AT.iter().any(|&(len_max, size_max)| self.len() <= len_max && self.size() <= size_max)
     }
 
     #[inline(always)]
@@ -122,7 +121,7 @@ impl Block {
     /// Returns `Ok` with the key's position, or `Err` with its insertion point.
     pub(super) fn search(&self, (order, name): Key<'_>) -> Result<usize, usize> {
         let header @ Header { len, .. } = self.header();
-        // Check the last item first, because lists and streams grow at the end, often with equal sort orders.
+        // Check the last item first, because lists and streams grow at the end, often with equal sort keys.
         let by_name = || compare_names(self.name_and_value(len - 1).0, name);
         match header.sort_key(&self.0, len - 1).cmp(&order).then_with(by_name) {
             Ordering::Less => return Err(len),
@@ -147,11 +146,11 @@ impl Block {
     /// Splitting in half would leave blocks half full under ascending inserts. So the split is made where such a run
     /// continues, or at a gap far larger than all others, as between a stream's entries and its groups.
     pub(super) fn split_point(&self, at: usize) -> usize {
-        let header @ Header { len, hint, .. } = self.header();
+        let header @ Header { len, split_hint, .. } = self.header();
         let order = |at| header.sort_key(&self.0, at);
         let spread = order(len - 1) - order(0);
         let is_gap = |&at: &usize| order(at) - order(at - 1) > spread - (spread >> 8);
-        let run = (at == hint && (1..len).contains(&at)).then_some(at);
+        let run = (at == split_hint && (1..len).contains(&at)).then_some(at);
         (1..len).find(is_gap).or(run).unwrap_or(len / 2)
     }
 
@@ -217,7 +216,7 @@ impl Block {
     pub(super) fn from_items<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
         // Drop the headroom if it widens the encoding so much that the items of a full block no longer fit.
         let (header, size) = Some(Header::for_items(items.clone(), Headroom::Spare))
-            .filter(|&(_, size)| size <= BYTES_MAX)
+            .filter(|&(_, size)| size <= BLOCK_BYTES_MAX)
             .unwrap_or_else(|| Header::for_items(items.clone(), Headroom::None));
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
@@ -244,11 +243,12 @@ impl Block {
         if !self.can_insert(at, size) {
             return false;
         }
-        let (bytes, new) = (self.reserve(size), Header { encoding, len: len + 1, hint: at + 1 });
+        let (bytes, new) =
+            (self.reserve(size), Header { encoding, len: len + 1, split_hint: at + 1 });
         if at < len {
-            bytes.copy_within(old.order_start(at)..old.order_start(len), new.order_start(at + 1));
+            bytes.copy_within(old.key_offset(at)..old.key_offset(len), new.key_offset(at + 1));
         }
-        bytes.copy_within(span_offset(at + 1)..old.order_start(at), span_offset(at + 2));
+        bytes.copy_within(span_offset(at + 1)..old.key_offset(at), span_offset(at + 2));
         new.write(bytes);
         new.set_sort_key(bytes, at, item.order);
         set_item_span(bytes, at + 1, item_span(bytes, at).0, item.name.len());
@@ -270,7 +270,7 @@ impl Block {
     /// Whether [`Self::replace`] has room for the item.
     #[inline]
     pub(super) fn can_replace(&self, at: usize, item: Item<'_>) -> bool {
-        self.size_after_replace(at, item) <= BYTES_MAX
+        self.size_after_replace(at, item) <= BLOCK_BYTES_MAX
     }
 
     /// Replaces the item at `at` with one that has the same key. Moves no other item if the size is unchanged.
@@ -282,13 +282,14 @@ impl Block {
 
     /// Removes the item at `at`, which must not be the only one.
     pub(super) fn remove(&mut self, at: usize) {
-        let old @ Header { len, hint, .. } = self.header();
-        let new = Header { len: len - 1, hint: hint - usize::from(at < hint), ..old };
+        let old @ Header { len, split_hint, .. } = self.header();
+        let new =
+            Header { len: len - 1, split_hint: split_hint - usize::from(at < split_hint), ..old };
         let bytes = self.bytes_mut();
         resize_item(bytes, at, len, 0);
-        bytes.copy_within(span_offset(at + 2)..old.order_start(at), span_offset(at + 1));
+        bytes.copy_within(span_offset(at + 2)..old.key_offset(at), span_offset(at + 1));
         if at < new.len {
-            bytes.copy_within(old.order_start(at + 1)..old.order_start(len), new.order_start(at));
+            bytes.copy_within(old.key_offset(at + 1)..old.key_offset(len), new.key_offset(at));
         }
         new.write(bytes);
         self.maybe_shrink();
@@ -300,7 +301,7 @@ impl Block {
         let len = self.len();
         let moves_little =
             at == len || len < INSERT_SHIFT_ITEMS_MAX || size <= INSERT_SHIFT_BYTES_MAX;
-        len < ITEMS_MAX && (size <= self.0.len() || moves_little && size <= BYTES_MAX)
+        len < ITEMS_MAX && (size <= self.0.len() || moves_little && size <= BLOCK_BYTES_MAX)
     }
 
     #[inline]
@@ -339,7 +340,7 @@ impl Block {
     #[inline(never)]
     fn reallocate(&mut self, size: usize) {
         let header = self.header();
-        let (front, back) = (header.order_start(header.len), item_span(&self.0, header.len).0);
+        let (front, back) = (header.key_offset(header.len), item_span(&self.0, header.len).0);
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
         let start = bytes.len() - back;
@@ -355,7 +356,7 @@ impl Block {
 }
 
 impl Header {
-    /// The header for some sorted items, and the size of their block.
+    /// Returns the header and the size in bytes of a block that would hold the sorted `items`.
     fn for_items<'a>(mut items: impl Iterator<Item = Item<'a>>, room: Headroom) -> (Self, usize) {
         let first = items.next().expect("no block is empty");
         let (mut len, mut bytes, mut spread, mut bits) = (1, first.size(), 0, 0);
@@ -365,7 +366,7 @@ impl Header {
         }
         let encoding =
             SortKeyEncoding::new(first.order, spread, bits.trailing_zeros() % u64::BITS, room);
-        (Self { encoding, len, hint: len }, block_size_for(len, encoding.width, bytes))
+        (Self { encoding, len, split_hint: len }, block_size_for(len, encoding.width, bytes))
     }
 
     #[inline]
@@ -373,27 +374,28 @@ impl Header {
         let [base @ .., shift, width, len, next] =
             *bytes.first_chunk::<HEADER_BYTES>().expect("a block has a header");
         let encoding = SortKeyEncoding { base: u64::from_le_bytes(base), shift, width };
-        Self { encoding, len: len.into(), hint: next.into() }
+        Self { encoding, len: len.into(), split_hint: next.into() }
     }
 
     #[inline]
     fn write(self, bytes: &mut [u8]) {
         let SortKeyEncoding { base, shift, width } = self.encoding;
-        let [len, next] = [self.len, self.hint].map(|it| u8::try_from(it).expect("items are few"));
+        let [len, next] =
+            [self.len, self.split_hint].map(|it| u8::try_from(it).expect("items are few"));
         bytes[..WORD_BYTES].copy_from_slice(&base.to_le_bytes());
         bytes[WORD_BYTES..HEADER_BYTES].copy_from_slice(&[shift, width, len, next]);
     }
 
-    /// Returns the offset of item `at`'s sort order. The mask bounds `at`, so the compiler omits overflow checks.
+    /// Returns the offset of item `at`'s sort key. The mask bounds `at`, so the compiler omits overflow checks.
     #[inline]
-    fn order_start(self, at: usize) -> usize {
+    fn key_offset(self, at: usize) -> usize {
         span_offset(self.len + 1) + (at & 0xffff) * usize::from(self.encoding.width)
     }
 
-    /// Returns the range of the big-endian word whose low bytes hold item `at`'s encoded sort order.
+    /// Returns the range of the big-endian word whose low bytes hold item `at`'s encoded sort key.
     #[inline]
     fn sort_key_word_range(self, at: usize) -> Range<usize> {
-        let end = self.order_start(at) + usize::from(self.encoding.width);
+        let end = self.key_offset(at) + usize::from(self.encoding.width);
         end - WORD_BYTES..end
     }
 
@@ -417,8 +419,8 @@ impl Header {
 }
 
 impl SortKeyEncoding {
-    /// Creates an encoding for `first..=first + spread`, whose lowest `shift` bits are equal. The unused range is split
-    /// between both sides.
+    /// Creates an encoding for the sort keys `first..=first + spread`, whose lowest `shift` bits are equal. The keys
+    /// are centred in the encodable range.
     fn new(first: u64, spread: u64, shift: u32, room: Headroom) -> Self {
         let steps = spread >> shift;
         let spare = if room == Headroom::Spare { steps / 4 } else { 0 };
@@ -442,7 +444,7 @@ impl SortKeyEncoding {
     }
 }
 
-/// Returns the size of a block with `len` items, `width` bytes per sort order, and `bytes` of names and values.
+/// Returns the size of a block with `len` items, `width` bytes per sort key, and `bytes` of names and values.
 #[inline]
 const fn block_size_for(len: usize, width: u8, bytes: usize) -> usize {
     span_offset(len + 1) + len * width as usize + bytes
@@ -454,7 +456,7 @@ const fn span_offset(number: usize) -> usize {
     HEADER_BYTES + (number & 0xffff) * ITEM_SPAN_BYTES
 }
 
-/// How far before the block's end an item begins, and the size of its name.
+/// Returns an item's start offset, counted back from the end of the block, and the size of its name.
 #[inline]
 fn item_span(bytes: &[u8], number: usize) -> (usize, usize) {
     let start = span_offset(number);

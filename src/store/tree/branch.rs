@@ -1,7 +1,7 @@
 //! The inner nodes of a tree.
 //!
-//! A key search reads only the separators' sort orders, and a rank search only the counts. So each is a contiguous
-//! array of four cache lines.
+//! A key search reads only the separators' numeric sort keys, and a rank search only the counts. So each is a
+//! contiguous array of four cache lines.
 
 use std::cell::Cell;
 use std::hint::black_box;
@@ -15,8 +15,7 @@ use super::short_bytes::ShortBytes;
 /// A branch with this many children is split.
 const FANOUT: usize = 32;
 
-/// The number of 8-byte sort orders per cache line.
-const PER_LINE: usize = 8;
+const LINE_KEYS: usize = 8;
 
 /// A copy-on-write tree node. No node is empty, and all leaves have the same depth.
 #[derive(Clone)]
@@ -27,9 +26,8 @@ pub(super) enum Node {
 
 #[derive(Clone)]
 pub(super) struct Branch {
-    /// The sort order of each child's separator key, padded with `u64::MAX`.
-    orders: [u64; FANOUT],
-    /// The number of items in each child's subtree.
+    /// The numeric part of each child's separator key, padded with `u64::MAX`.
+    sort_keys: [u64; FANOUT],
     item_counts: [usize; FANOUT],
     /// Each child's separator name and node.
     children: Vec<(SeparatorName, Node)>,
@@ -40,16 +38,15 @@ pub(super) struct Branch {
 /// A detached child of a branch, with its separator key and item count.
 pub(super) struct Child {
     /// A key at or below all keys in `node`, and above all keys to its left. Unused for a branch's first child.
-    pub(super) bound: Bound,
-    /// The number of items in the subtree of `node`.
-    pub(super) count: usize,
+    pub(super) separator: Separator,
+    pub(super) item_count: usize,
     pub(super) node: Node,
 }
 
 /// A separator key between two nodes. It has a name prefix only if one is needed to split items of equal order.
 #[derive(Default)]
-pub(super) struct Bound {
-    order: u64,
+pub(super) struct Separator {
+    sort_key: u64,
     name: SeparatorName,
 }
 
@@ -85,23 +82,26 @@ impl Node {
     }
 }
 
-impl Bound {
+impl Separator {
     /// Returns a separator just below `right`, so that keys between the two items go to the left node.
     pub(super) fn below(right: Item<'_>, left: Item<'_>) -> Self {
         let Item { order, name, .. } = right;
         if left.order != order {
-            return Self { order, name: SeparatorName::default() };
+            return Self { sort_key: order, name: SeparatorName::default() };
         }
         let common = left.name.iter().zip(name).take_while(|(one, other)| one == other).count();
-        Self { order, name: SeparatorName::from_name(Item { name: &name[..=common], ..right }) }
+        Self {
+            sort_key: order,
+            name: SeparatorName::from_name(Item { name: &name[..=common], ..right }),
+        }
     }
 
-    /// Returns a separator just above `left`, so that sort orders between the two items go to the right node.
+    /// Returns a separator just above `left`, so that sort keys between the two items go to the right node.
     pub(super) fn just_above(left: Item<'_>, right: Item<'_>) -> Self {
         if left.order == right.order {
             return Self::below(right, left);
         }
-        Self { order: left.order + 1, name: SeparatorName::default() }
+        Self { sort_key: left.order + 1, name: SeparatorName::default() }
     }
 }
 
@@ -118,14 +118,16 @@ impl Branch {
     }
 
     #[inline]
-    pub(super) const fn count(&self, at: usize) -> usize {
+    pub(super) const fn item_count(&self, at: usize) -> usize {
         self.item_counts[at]
     }
 
     /// Prefetches the cache lines that [`Self::child_for`] reads.
     #[inline]
     pub(super) fn prefetch(&self) {
-        black_box(self.orders.iter().step_by(PER_LINE).fold(self.len() as u64, |sum, it| sum ^ it));
+        black_box(
+            self.sort_keys.iter().step_by(LINE_KEYS).fold(self.len() as u64, |sum, it| sum ^ it),
+        );
     }
 
     /// Returns the number of items in the subtrees of the children before `at`.
@@ -139,18 +141,18 @@ impl Branch {
     #[expect(clippy::inline_always, reason = "the step of each search, and shorter than a call")]
     pub(super) fn child_for(&self, (order, name): Key<'_>) -> usize {
         let at = self.last_child_where(|bound| bound < order);
-        if self.orders.get(at + 1) == Some(&order) {
+        if self.sort_keys.get(at + 1) == Some(&order) {
             self.child_by_name(at, (order, name))
         } else {
             at
         }
     }
 
-    /// Finds the child by name when the separators after child `at` have the same sort order as the key.
+    /// Finds the child by name when the separators after child `at` have the same numeric part as the key.
     #[inline(never)]
     fn child_by_name(&self, at: usize, (order, name): Key<'_>) -> usize {
         let (mut first, mut last) = (at, self.len() - 1);
-        if self.orders[last] > order {
+        if self.sort_keys[last] > order {
             last = self.last_child_where(|bound| bound <= order).min(last);
         }
         // A write usually follows a read of the same item, so try the most recently found child first.
@@ -194,9 +196,9 @@ impl Branch {
     /// counting loads all cache lines in parallel.
     #[inline]
     fn last_child_where(&self, is_before: impl Fn(u64) -> bool) -> usize {
-        let lines = self.orders.as_chunks::<PER_LINE>().0;
+        let lines = self.sort_keys.as_chunks::<LINE_KEYS>().0;
         let line = lines[1..].iter().filter(|line| is_before(line[0])).count();
-        line * PER_LINE + lines[line][1..].iter().filter(|&&order| is_before(order)).count()
+        line * LINE_KEYS + lines[line][1..].iter().filter(|&&order| is_before(order)).count()
     }
 }
 
@@ -204,7 +206,7 @@ impl Branch {
 impl Branch {
     pub(super) fn from_children(children: impl ExactSizeIterator<Item = Child>) -> Self {
         let mut branch = Self {
-            orders: [u64::MAX; FANOUT],
+            sort_keys: [u64::MAX; FANOUT],
             item_counts: [0; FANOUT],
             children: Vec::with_capacity(children.len()),
             recent_child: Cell::new(0),
@@ -221,7 +223,7 @@ impl Branch {
 
     /// Inserts `right`, which was split off child `at`. If this branch is then full, splits it and returns its right half.
     pub(super) fn insert_split(&mut self, at: usize, right: Child) -> Option<Child> {
-        self.item_counts[at] -= right.count;
+        self.item_counts[at] -= right.item_count;
         self.insert(at + 1, right);
         (self.len() == FANOUT).then(|| self.split())
     }
@@ -244,8 +246,13 @@ impl Branch {
         let right = Self::from_children(self.drain_from(FANOUT / 2));
         // Rebuild the left half, because allocators do not release memory when an allocation shrinks by half.
         *self = Self::from_children(self.drain_from(0));
-        let bound = Bound { order: right.orders[0], name: right.children[0].0.clone() };
-        Child { bound, count: right.count_before(right.len()), node: Node::Branch(Rc::new(right)) }
+        let separator =
+            Separator { sort_key: right.sort_keys[0], name: right.children[0].0.clone() };
+        Child {
+            separator,
+            item_count: right.count_before(right.len()),
+            node: Node::Branch(Rc::new(right)),
+        }
     }
 
     /// Joins the child at `at` and the next one if both are sparse.
@@ -254,8 +261,8 @@ impl Branch {
         if !both.is_some_and(|both| both.iter().all(|(_, node)| node.is_sparse())) {
             return false;
         }
-        let Child { bound, count, node } = self.remove(at + 1);
-        self.item_counts[at] += count;
+        let Child { separator, item_count, node } = self.remove(at + 1);
+        self.item_counts[at] += item_count;
         match (&mut self.children[at].1, node) {
             (Node::Leaf(Leaf::Block(left)), Node::Leaf(Leaf::Block(right))) => {
                 *left =
@@ -263,7 +270,7 @@ impl Branch {
             }
             (Node::Branch(left), Node::Branch(right)) => {
                 let (left, mut right) = (Rc::make_mut(left), Rc::unwrap_or_clone(right));
-                (right.orders[0], right.children[0].0) = (bound.order, bound.name);
+                (right.sort_keys[0], right.children[0].0) = (separator.sort_key, separator.name);
                 right.drain_from(0).for_each(|child| left.insert(left.len(), child));
             }
             _ => unreachable!("all leaves have the same depth"),
@@ -271,33 +278,32 @@ impl Branch {
         true
     }
 
-    fn insert(&mut self, at: usize, Child { bound, count, node }: Child) {
+    fn insert(&mut self, at: usize, Child { separator, item_count, node }: Child) {
         let len = self.len();
-        self.orders.copy_within(at..len, at + 1);
+        self.sort_keys.copy_within(at..len, at + 1);
         self.item_counts.copy_within(at..len, at + 1);
-        (self.orders[at], self.item_counts[at]) = (bound.order, count);
+        (self.sort_keys[at], self.item_counts[at]) = (separator.sort_key, item_count);
         if len == self.children.capacity() {
             self.children.reserve_exact(len.min(4));
         }
-        self.children.insert(at, (bound.name, node));
+        self.children.insert(at, (separator.name, node));
     }
 
     fn remove(&mut self, at: usize) -> Child {
-        let (len, order, count) = (self.len(), self.orders[at], self.item_counts[at]);
-        self.orders.copy_within(at + 1..len, at);
+        let (len, sort_key, item_count) = (self.len(), self.sort_keys[at], self.item_counts[at]);
+        self.sort_keys.copy_within(at + 1..len, at);
         self.item_counts.copy_within(at + 1..len, at);
-        self.orders[len - 1] = u64::MAX;
+        self.sort_keys[len - 1] = u64::MAX;
         let (name, node) = self.children.remove(at);
-        Child { bound: Bound { order, name }, count, node }
+        Child { separator: Separator { sort_key, name }, item_count, node }
     }
 
-    /// Takes out the children from `first` on.
     fn drain_from(&mut self, first: usize) -> impl ExactSizeIterator<Item = Child> {
-        let (orders, counts) = (self.orders, self.item_counts);
-        self.orders[first..].fill(u64::MAX);
+        let (orders, counts) = (self.sort_keys, self.item_counts);
+        self.sort_keys[first..].fill(u64::MAX);
         self.children.drain(first..).zip(first..FANOUT).map(move |((name, node), at)| Child {
-            bound: Bound { order: orders[at], name },
-            count: counts[at],
+            separator: Separator { sort_key: orders[at], name },
+            item_count: counts[at],
             node,
         })
     }

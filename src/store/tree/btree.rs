@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::block::Block;
-use super::branch::{Bound, Branch, Child, Node};
+use super::branch::{Branch, Child, Node, Separator};
 use super::item::{Item, Key};
 use super::leaf::Leaf;
 
@@ -25,24 +25,21 @@ pub(crate) struct NewItem<'a> {
     pub(crate) leaf: Option<&'a Leaf>,
 }
 
-/// The result of inserting an item into a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Put {
+enum Outcome {
     Added,
     Replaced,
     /// The target leaf was split, and the insertion must be retried.
     Retry,
 }
 
-/// Identifies an existing item to remove.
 #[derive(Clone, Copy)]
-enum Target<'a> {
+enum Removal<'a> {
     Rank(usize),
     Key(Key<'a>),
 }
 
-/// An iterator over the tree's items in a range of positions.
-pub(crate) struct Items<'a> {
+pub(crate) struct ItemIter<'a> {
     tree: &'a Tree,
     ranks: Range<usize>,
     /// The leaf that was read last, and the ranks of its items.
@@ -77,14 +74,12 @@ impl Tree {
         self.locate(key).map_or(0, |(_, start, at)| start + at)
     }
 
-    /// The items from `key` on.
-    pub(crate) fn items_from(&self, key: Key<'_>) -> Items<'_> {
+    pub(crate) fn items_from(&self, key: Key<'_>) -> ItemIter<'_> {
         let Some((leaf, start, at)) = self.locate(key) else { return self.items(0..0) };
         let current = Some((leaf, start..start + leaf.len()));
-        Items { tree: self, ranks: start + at..self.len, current }
+        ItemIter { tree: self, ranks: start + at..self.len, current }
     }
 
-    /// The lowest item.
     #[inline]
     pub(crate) fn first(&self) -> Option<Item<'_>> {
         let mut node = self.root.as_ref()?;
@@ -135,63 +130,63 @@ impl Tree {
         leaf.item(rank - ranks.start)
     }
 
-    pub(crate) fn items(&self, ranks: Range<usize>) -> Items<'_> {
-        Items { tree: self, ranks: ranks.start..ranks.end.min(self.len), current: None }
+    pub(crate) fn items(&self, ranks: Range<usize>) -> ItemIter<'_> {
+        ItemIter { tree: self, ranks: ranks.start..ranks.end.min(self.len), current: None }
     }
 
-    /// The items from `rank` to the end of their leaf.
-    pub(crate) fn rest_of_leaf(&self, rank: usize) -> Items<'_> {
+    pub(crate) fn rest_of_leaf(&self, rank: usize) -> ItemIter<'_> {
         let current = (rank < self.len).then(|| self.leaf_at(rank));
         let end = current.as_ref().map_or(rank, |(_, ranks)| ranks.end);
-        Items { tree: self, ranks: rank..end, current }
+        ItemIter { tree: self, ranks: rank..end, current }
     }
 
     /// Returns the item count of the largest shared node that starts at `rank` here and `other_rank` in `other`, or 0.
     pub(crate) fn shared_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
         let is_shared = |node: &Node| {
             other
-                .path(other_rank)
+                .path_to_rank(other_rank)
                 .any(|(its, offset, _)| offset == 0 && its.address() == node.address())
         };
-        let found = self.path(rank).find(|&(node, offset, _)| offset == 0 && is_shared(node));
+        let found =
+            self.path_to_rank(rank).find(|&(node, offset, _)| offset == 0 && is_shared(node));
         found.map_or(0, |(.., count)| count)
     }
 
     /// Inserts an item. An existing item with the same key is passed to `replaced` and then overwritten.
     pub(crate) fn put(&mut self, item: Item<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
-        self.put_new(&NewItem { item, leaf: None }, replaced);
+        self.put_prebuilt(&NewItem { item, leaf: None }, replaced);
     }
 
     /// Like [`Self::put`], for an item that may come with a prebuilt leaf.
-    pub(crate) fn put_new(&mut self, new: &NewItem<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
+    pub(crate) fn put_prebuilt(&mut self, new: &NewItem<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
         let Some(root) = &mut self.root else {
             *self = Self { root: Some(Node::Leaf(new.to_leaf())), len: 1 };
             return;
         };
         let mut right = None;
         let put = root.put(new, replaced, &mut right);
-        self.len += usize::from(put == Put::Added);
+        self.len += usize::from(put == Outcome::Added);
         if let Some(right) = right {
-            let count = self.len - right.count;
-            let left = Child { bound: Bound::default(), count, node: root.clone() };
+            let item_count = self.len - right.item_count;
+            let left = Child { separator: Separator::default(), item_count, node: root.clone() };
             *root = Node::Branch(Rc::new(Branch::from_children([left, right].into_iter())));
         }
-        if put == Put::Retry {
-            self.put_new(new, replaced);
+        if put == Outcome::Retry {
+            self.put_prebuilt(new, replaced);
         }
     }
 
     /// Removes the item at `rank`, which must exist, after passing it to `removed`.
     pub(crate) fn remove(&mut self, rank: usize, removed: &mut dyn FnMut(Item<'_>)) {
-        self.remove_target(Target::Rank(rank), removed);
+        self.remove_target(Removal::Rank(rank), removed);
     }
 
     /// Removes the item with `key`, which must exist, after passing it to `removed`.
     pub(crate) fn remove_key(&mut self, key: Key<'_>, removed: &mut dyn FnMut(Item<'_>)) {
-        self.remove_target(Target::Key(key), removed);
+        self.remove_target(Removal::Key(key), removed);
     }
 
-    fn remove_target(&mut self, target: Target<'_>, removed: &mut dyn FnMut(Item<'_>)) {
+    fn remove_target(&mut self, target: Removal<'_>, removed: &mut dyn FnMut(Item<'_>)) {
         let root = self.root.as_mut().expect("the item exists");
         root.remove(target, self.len, removed);
         self.len -= 1;
@@ -231,19 +226,19 @@ impl Tree {
                 Node::Branch(branch) => {
                     let at;
                     (at, offset) = branch.child_at(offset, count);
-                    (node, count) = (branch.node(at), branch.count(at));
+                    (node, count) = (branch.node(at), branch.item_count(at));
                 }
             }
         }
     }
 
-    /// The nodes from the root to an item, each with the item's rank in it and its count.
-    fn path(&self, rank: usize) -> impl Iterator<Item = (&Node, usize, usize)> {
+    /// Returns the nodes from the root to item `rank`, as (node, the item's rank in the node, the node's item count).
+    fn path_to_rank(&self, rank: usize) -> impl Iterator<Item = (&Node, usize, usize)> {
         let root = self.root.as_ref().filter(|_| rank < self.len);
         std::iter::successors(root.map(|root| (root, rank, self.len)), |&(node, rank, count)| {
             let Node::Branch(branch) = node else { return None };
             let (at, rank) = branch.child_at(rank, count);
-            Some((branch.node(at), rank, branch.count(at)))
+            Some((branch.node(at), rank, branch.item_count(at)))
         })
     }
 }
@@ -255,7 +250,7 @@ impl Node {
         new: &NewItem<'_>,
         replaced: &mut dyn FnMut(Item<'_>),
         right: &mut Option<Child>,
-    ) -> Put {
+    ) -> Outcome {
         let item = new.item;
         match self {
             Self::Leaf(leaf) => {
@@ -265,9 +260,9 @@ impl Node {
                         Ok(at) if block.can_replace(at, item) => {
                             replaced(block.item(at));
                             block.replace(at, item);
-                            return Put::Replaced;
+                            return Outcome::Replaced;
                         }
-                        Err(at) if block.try_insert(at, item) => return Put::Added,
+                        Err(at) if block.try_insert(at, item) => return Outcome::Added,
                         _ => {}
                     }
                 }
@@ -280,7 +275,7 @@ impl Node {
                 let at = branch.child_for(item.key());
                 let (child, count) = branch.child_mut(at);
                 let put = child.put(new, replaced, right);
-                *count += usize::from(put == Put::Added);
+                *count += usize::from(put == Outcome::Added);
                 if right.is_some() {
                     *right = right.take().and_then(|right| branch.insert_split(at, right));
                 }
@@ -290,12 +285,12 @@ impl Node {
     }
 
     /// Removes an item from this subtree of `count` items. The caller must drop a leaf that loses its last item.
-    fn remove(&mut self, target: Target<'_>, count: usize, removed: &mut dyn FnMut(Item<'_>)) {
+    fn remove(&mut self, target: Removal<'_>, count: usize, removed: &mut dyn FnMut(Item<'_>)) {
         match self {
             Self::Leaf(leaf) => {
                 let at = match target {
-                    Target::Rank(rank) => rank,
-                    Target::Key(key) => leaf.search(key).expect("the item exists"),
+                    Removal::Rank(rank) => rank,
+                    Removal::Key(key) => leaf.search(key).expect("the item exists"),
                 };
                 removed(leaf.item(at));
                 if let Leaf::Block(block) = leaf
@@ -307,11 +302,11 @@ impl Node {
             Self::Branch(branch) => {
                 let branch = Rc::make_mut(branch);
                 let (at, target) = match target {
-                    Target::Rank(rank) => {
+                    Removal::Rank(rank) => {
                         let (at, rank) = branch.child_at(rank, count);
-                        (at, Target::Rank(rank))
+                        (at, Removal::Rank(rank))
                     }
-                    Target::Key(key) => (branch.child_for(key), target),
+                    Removal::Key(key) => (branch.child_for(key), target),
                 };
                 let (child, count) = branch.child_mut(at);
                 child.remove(target, *count, removed);
@@ -330,18 +325,22 @@ fn put_into_full_leaf(
     found: Result<usize, usize>,
     new: &NewItem<'_>,
     replaced: &mut dyn FnMut(Item<'_>),
-) -> (Put, Option<Child>) {
+) -> (Outcome, Option<Child>) {
     let (item, len) = (new.item, leaf.len());
-    let (put, bound, right) = match found {
+    let (put, separator, right) = match found {
         Ok(at) if len == 1 => {
             replaced(leaf.item(at));
             *leaf = new.to_leaf();
-            return (Put::Replaced, None);
+            return (Outcome::Replaced, None);
         }
         // Assign the key gap to the new leaf. Otherwise each further item in the gap would get its own leaf too.
-        Err(0) => (Put::Added, Bound::below(leaf.item(0), item), mem::replace(leaf, new.to_leaf())),
+        Err(0) => (
+            Outcome::Added,
+            Separator::below(leaf.item(0), item),
+            mem::replace(leaf, new.to_leaf()),
+        ),
         Err(at) if at == len => {
-            (Put::Added, Bound::just_above(leaf.item(at - 1), item), new.to_leaf())
+            (Outcome::Added, Separator::just_above(leaf.item(at - 1), item), new.to_leaf())
         }
         Ok(at) | Err(at) => {
             let Leaf::Block(block) = leaf else { unreachable!("it has several items") };
@@ -349,17 +348,17 @@ fn put_into_full_leaf(
             // Place the separator so that future items near the new one land in the same leaf.
             let (before, behind) = (block.item(at - 1), block.item(at));
             let upper_half = before.order.midpoint(behind.order)..behind.order;
-            let bound = if upper_half.contains(&item.order) && item.order > before.order {
-                Bound::just_above(before, behind)
+            let separator = if upper_half.contains(&item.order) && item.order > before.order {
+                Separator::just_above(before, behind)
             } else {
-                Bound::below(behind, before)
+                Separator::below(behind, before)
             };
             let [left, right] = [0..at, at..len].map(|range| Block::from_items(block.items(range)));
             *block = left;
-            (Put::Retry, bound, Leaf::Block(right))
+            (Outcome::Retry, separator, Leaf::Block(right))
         }
     };
-    (put, Some(Child { bound, count: right.len(), node: Node::Leaf(right) }))
+    (put, Some(Child { separator, item_count: right.len(), node: Node::Leaf(right) }))
 }
 
 impl NewItem<'_> {
@@ -368,9 +367,9 @@ impl NewItem<'_> {
     }
 }
 
-impl<'a> Items<'a> {
+impl<'a> ItemIter<'a> {
     #[inline]
-    fn read(&mut self, rank: usize) -> Item<'a> {
+    fn item_at(&mut self, rank: usize) -> Item<'a> {
         let (leaf, ranks) = match &self.current {
             Some(current) if current.1.contains(&rank) => current,
             _ => self.current.insert(self.tree.leaf_at(rank)),
@@ -379,18 +378,18 @@ impl<'a> Items<'a> {
     }
 }
 
-impl<'a> Iterator for Items<'a> {
+impl<'a> Iterator for ItemIter<'a> {
     type Item = Item<'a>;
 
     #[inline]
     fn next(&mut self) -> Option<Item<'a>> {
-        self.ranks.next().map(|rank| self.read(rank))
+        self.ranks.next().map(|rank| self.item_at(rank))
     }
 }
 
-impl DoubleEndedIterator for Items<'_> {
+impl DoubleEndedIterator for ItemIter<'_> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.ranks.next_back().map(|rank| self.read(rank))
+        self.ranks.next_back().map(|rank| self.item_at(rank))
     }
 }

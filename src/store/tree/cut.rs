@@ -10,7 +10,7 @@ use super::leaf::Leaf;
 
 impl Tree {
     /// Removes `ranks`, which must be in bounds and leave at least one item. Unshared nodes are freed at once.
-    pub(crate) fn cut(&mut self, ranks: Range<usize>) {
+    pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
         assert!(ranks.end <= self.len && ranks.len() < self.len, "{ranks:?} of {}", self.len);
         let root = self.root.as_mut().expect("some item stays");
         self.len -= ranks.len();
@@ -72,7 +72,7 @@ mod tests {
             let (clone, start) = (tree.clone(), random.usize(..model.len()) >> random.u8(..12));
             assert_eq!(orders(&clone), model);
             let ranks = start..random.usize(start..model.len() + usize::from(start > 0));
-            tree.cut(ranks.clone());
+            tree.remove_range(ranks.clone());
             assert_eq!(orders(&clone), model);
             model.drain(ranks);
             assert_eq!(orders(&tree), model);

@@ -32,7 +32,6 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// Returns the concatenated name and value.
     pub(crate) fn concat(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.size());
         sunstar_meter::append_with_yields(&mut bytes, self.name);

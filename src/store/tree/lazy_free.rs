@@ -10,7 +10,6 @@ use std::rc::{Rc, Weak};
 use super::branch::Node;
 use super::btree::Tree;
 
-/// The largest tree, in items, that is freed immediately.
 const EAGER_FREE_ITEMS_MAX: usize = 128;
 
 type Nodes = RefCell<Vec<Garbage>>;
@@ -24,7 +23,6 @@ enum Garbage {
     },
 }
 
-/// Nodes that wait to be freed.
 #[derive(Default)]
 pub(crate) struct LazyFreeQueue(Rc<Nodes>);
 
@@ -37,7 +35,6 @@ impl LazyFreeQueue {
         LazyFree(Rc::downgrade(&self.0))
     }
 
-    /// Returns the number of queued subtrees.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.0.borrow().len()

@@ -23,7 +23,6 @@ pub(crate) struct OversizedItem {
 }
 
 impl Item<'_> {
-    /// Returns whether the item is too large for a block and needs its own leaf.
     pub(super) const fn is_oversized(&self) -> bool {
         self.size() > ITEM_BYTES_MAX
     }

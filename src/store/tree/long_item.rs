@@ -24,8 +24,7 @@ pub(crate) struct ItemHeader {
     /// Whether the item is being inserted instead of removed.
     pub(crate) is_put: bool,
     pub(crate) sort_key: u64,
-    /// The lengths of the item's name and value.
-    pub(crate) sizes: [usize; 2],
+    pub(crate) name_value_lens: [usize; 2],
 }
 
 /// One chunk of an item above 1 MiB. The name's chunks precede the value's.
@@ -57,16 +56,15 @@ impl<'a> Item<'a> {
         self.name.len() > VALUE_MAX || self.value.len() > VALUE_MAX
     }
 
-    /// Returns the item's chunk `number`, if it exists.
     pub(crate) fn chunk(self, is_put: bool, number: usize) -> Option<Chunk<'a>> {
-        let sizes = [self.name.len(), self.value.len()];
+        let name_value_lens = [self.name.len(), self.value.len()];
         let mut names = self.name.chunks(CHUNK_BYTES);
         let bytes = match number.checked_sub(names.len()) {
             None => names.nth(number),
             Some(number) => self.value.chunks(CHUNK_BYTES).nth(number),
         };
         Some(Chunk {
-            header: ItemHeader { is_put, sort_key: self.order, sizes },
+            header: ItemHeader { is_put, sort_key: self.order, name_value_lens },
             number,
             bytes: bytes?,
         })
@@ -81,19 +79,19 @@ impl<'a> Item<'a> {
 
 impl ItemHeader {
     fn chunks(self) -> usize {
-        self.sizes.iter().map(|size| size.div_ceil(CHUNK_BYTES)).sum()
+        self.name_value_lens.iter().map(|size| size.div_ceil(CHUNK_BYTES)).sum()
     }
 
     /// Returns a chunk's offset in the concatenated name and value.
     fn chunk_offset(self, number: usize) -> usize {
-        match number.checked_sub(self.sizes[0].div_ceil(CHUNK_BYTES)) {
+        match number.checked_sub(self.name_value_lens[0].div_ceil(CHUNK_BYTES)) {
             None => number * CHUNK_BYTES,
-            Some(number) => self.sizes[0] + number * CHUNK_BYTES,
+            Some(number) => self.name_value_lens[0] + number * CHUNK_BYTES,
         }
     }
 
     fn chunk_len(self, number: usize) -> usize {
-        let [name, value] = self.sizes;
+        let [name, value] = self.name_value_lens;
         CHUNK_BYTES.min(match number.checked_sub(name.div_ceil(CHUNK_BYTES)) {
             None => name - number * CHUNK_BYTES,
             Some(number) => value - number * CHUNK_BYTES,
@@ -105,10 +103,10 @@ impl<'a> Chunk<'a> {
     /// Parses an untrusted chunk. The item's value may exceed the size limit by `trailing` bytes.
     pub(crate) fn read(is_put: bool, trailing: usize, reader: &mut Reader<'a>) -> Option<Self> {
         let sort_key = reader.u64().ok()?;
-        let mut next = || reader.array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize);
+        let mut next = || reader.take_array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize);
         let (header, number) =
-            (ItemHeader { is_put, sort_key, sizes: [next()?, next()?] }, next()?);
-        let longest = header.sizes[0].max(header.sizes[1]);
+            (ItemHeader { is_put, sort_key, name_value_lens: [next()?, next()?] }, next()?);
+        let longest = header.name_value_lens[0].max(header.name_value_lens[1]);
         if longest <= VALUE_MAX || longest > LONG_VALUE_MAX + trailing || number >= header.chunks()
         {
             return None;
@@ -117,7 +115,7 @@ impl<'a> Chunk<'a> {
     }
 
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        let ItemHeader { sort_key, sizes: [name, value], .. } = self.header;
+        let ItemHeader { sort_key, name_value_lens: [name, value], .. } = self.header;
         out.extend_from_slice(&sort_key.to_le_bytes());
         for number in [name, value, self.number] {
             out.extend(u32::try_from(number).expect("elements are bounded").to_le_bytes());
@@ -127,7 +125,7 @@ impl<'a> Chunk<'a> {
 
     pub(crate) fn hash(self) -> u64 {
         meter::tick(self.bytes.len() as u64 / 32);
-        let ItemHeader { is_put, sort_key, sizes: [name, value] } = self.header;
+        let ItemHeader { is_put, sort_key, name_value_lens: [name, value] } = self.header;
         let place = [is_put.into(), name, value, self.number].map(|number: usize| number as u64);
         content_hash::of_value(content_hash::of_words(sort_key, &place), self.bytes)
     }
@@ -139,7 +137,7 @@ impl PartialItem {
         let Chunk { header, number, bytes } = chunk;
         let mut all = match number {
             0 => {
-                let buffer = Rc::new(Vec::with_capacity(header.sizes.iter().sum()));
+                let buffer = Rc::new(Vec::with_capacity(header.name_value_lens.iter().sum()));
                 Self { header, buffer, merged_count: 0, pending_chunks: VecDeque::new(), hash: 0 }
             }
             _ => held.filter(|it| (it.header, it.len()) == (header, number))?,
@@ -192,7 +190,6 @@ impl PartialItem {
         (0..).map_while(|number| self.chunk(number)).map(Chunk::hash).fold(0, u64::wrapping_add)
     }
 
-    /// Returns the approximate memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> u64 {
         (self.len() * CHUNK_BYTES) as u64
     }

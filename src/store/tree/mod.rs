@@ -11,7 +11,7 @@ mod long_item;
 mod search;
 mod short_bytes;
 
-pub(crate) use self::btree::{Items, NewItem, SearchHint, Tree};
+pub(crate) use self::btree::{ItemIter, NewItem, SearchHint, Tree};
 pub(crate) use self::item::{Item, Key};
 pub(crate) use self::lazy_free::{LazyFree, LazyFreeQueue};
 pub(crate) use self::leaf::Leaf;

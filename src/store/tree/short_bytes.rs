@@ -12,7 +12,6 @@ pub(crate) enum ShortBytes<const N: usize, P> {
 }
 
 impl<const N: usize, P: From<Vec<u8>>> ShortBytes<N, P> {
-    /// A copy of an item's name.
     #[inline]
     pub(crate) fn from_name(item: Item<'_>) -> Self {
         Self::from_item(Item { value: &[], ..item })

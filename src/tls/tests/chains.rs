@@ -20,19 +20,19 @@ const VERIFY_TIME: u64 = 1_900_000_000;
 /// The expiry, in Unix seconds (2079), of the test certificates named `brief`.
 const EARLY_EXPIRY: u64 = 1_577_836_800 + 21_900 * 86_400;
 
-fn certificates(names: &str) -> Vec<CertificateDer<'static>> {
+fn load_certificates(names: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(chain(names).as_bytes()).map(Result::unwrap).collect()
 }
 
 fn trust(listed: &str, party: Mode) -> Arc<Verifier> {
-    let listed = certificates(listed).into_iter().map(|it| TrustedCert::new(it).unwrap());
+    let listed = load_certificates(listed).into_iter().map(|it| TrustedCert::new(it).unwrap());
     Verifier::new(Authorities::new(listed.collect()).into(), party)
 }
 
 /// Verifies the chain `sent` first as a server's, then as a client's.
 fn verify(trust: &Verifier, sent: &str, seconds: u64) -> [Result<(), Error>; 2] {
     let (sent, now) =
-        (certificates(sent), UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+        (load_certificates(sent), UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
     let server =
         trust.verify_server_cert(&sent[0], &sent[1..], &server_name(LOCAL).unwrap(), &[], now);
     [server.map(drop), trust.verify_client_cert(&sent[0], &sent[1..], now).map(drop)]
@@ -80,7 +80,9 @@ fn chains_are_judged_as_openssl_judges_them() {
 
 #[test]
 fn an_authority_expires_after_it_was_loaded() {
-    for party in [Mode::Standard, Mode::Pinned, Mode::SystemRoots, Mode::Node, Mode::LenientNode] {
+    for party in
+        [Mode::Standard, Mode::Pinned, Mode::SystemRoots, Mode::PeerNode, Mode::LenientNode]
+    {
         for listed in ["root-brief", "root-brief middle", "middle-brief"] {
             let trust = trust(listed, party);
             assert_eq!(verify(&trust, "leaf middle", EARLY_EXPIRY), [Ok(()), Ok(())]);
@@ -133,7 +135,9 @@ fn nodes_with_server_only_certificates_accept_each_other() {
         ("leaf-netscape-server", "root middle"),
     ] {
         let both = load_node(own, ca, None).unwrap();
-        assert!(both.is_nonstandard && both.diagnostics().notes[0].cause.contains("lenient_peers"));
+        assert!(
+            both.nonstandard_cert && both.diagnostics().notes[0].cause.contains("lenient_peers")
+        );
         handshake(&both.connector, LOCAL, both.accept_node()).unwrap();
         assert_refused(load_node(own, ca, Some("self")), &["tls.peer_cert_file"]);
     }
@@ -169,8 +173,8 @@ fn no_host_is_accepted_beyond_the_constraints_of_a_root() {
 
 #[test]
 fn corrupt_root_neither_panics_nor_bypasses_intermediate_limits() {
-    let middle = TrustedCert::new(certificates("middle-servers").remove(0)).unwrap();
-    for sound in certificates("root-hosts root-directory") {
+    let middle = TrustedCert::new(load_certificates("middle-servers").remove(0)).unwrap();
+    for sound in load_certificates("root-hosts root-directory") {
         for position in 0..sound.len() {
             let mut changed = sound.to_vec();
             changed[position] ^= 1 << (position % 8);

@@ -18,21 +18,21 @@ fn files(name: &str) -> NodeFiles {
     NodeFiles { certificate: file.clone(), key: file, peer_identity: None, ca, client_ca: None }
 }
 
-pub(super) fn localhost() -> Requirements {
+pub(super) fn localhost() -> CertRequirements {
     let addresses = vec![LOCAL.to_owned()];
-    Requirements {
+    CertRequirements {
         node_addresses: addresses.clone(),
         client_addresses: addresses,
-        ..Requirements::default()
+        ..CertRequirements::default()
     }
 }
 
-fn single_node() -> Requirements {
-    Requirements { is_single_node: true, ..localhost() }
+fn single_node() -> CertRequirements {
+    CertRequirements { is_single_node: true, ..localhost() }
 }
 
 /// Builds a client that trusts the CA of the fixture `trusted`, and optionally presents the fixture `own`.
-fn client(trusted: &str, own: Option<&str>) -> ClientTls {
+fn client_trusting(trusted: &str, own: Option<&str>) -> ClientTls {
     let own = own.map(|name| form(name).0);
     ClientTls::from_files(&form(trusted).1, own.as_deref().map(|it| (it, it))).unwrap()
 }
@@ -42,7 +42,7 @@ pub(super) fn handshake(
     address: &str,
     mut server: Tunnel,
 ) -> Result<Tunnel, String> {
-    let received = transfer(client.connect(address).unwrap(), &mut server, b"x");
+    let received = send_fragmented(client.connect(address).unwrap(), &mut server, b"x");
     assert_eq!(received.map_err(|error| error.to_string())?, b"x");
     Ok(server)
 }
@@ -58,17 +58,17 @@ fn every_certificate_form_works_for_clients_and_nodes() {
     for name in SERVED_FORMS {
         let node = NodeTls::load(&files(name), &localhost()).expect(name);
         assert!(node.warning.is_none() && node.expires_at / 31_556_952 == 2099 - 1970, "{name}");
-        handshake(&client(name, None), LOCAL, node.accept_client()).expect(name);
+        handshake(&client_trusting(name, None), LOCAL, node.accept_client()).expect(name);
         handshake(&node.connector, LOCAL, node.accept_client()).expect(name);
         let tunnel = handshake(&node.connector, LOCAL, node.accept_node()).expect(name);
         assert!(tunnel.check_name(LOCAL).is_ok() && tunnel.check_name("127.0.0.2:1").is_err());
-        for caller in [&client(name, None), &node.connector] {
+        for caller in [&client_trusting(name, None), &node.connector] {
             assert_refused(
                 handshake(caller, "127.0.0.2:1", node.accept_client()),
                 &["=IP:127.0.0.2"],
             );
         }
-        let stranger = client("self-signed-nameless", None);
+        let stranger = client_trusting("self-signed-nameless", None);
         assert_refused(handshake(&stranger, LOCAL, node.accept_client()), &["no authority"]);
     }
 }
@@ -79,7 +79,7 @@ fn every_certificate_form_works_with_tls_12_and_p521() {
         let mut provider = (*provider()).clone();
         provider.kx_groups.rotate_right(usize::from(name.starts_with("p521")));
         let (file, ca) = form(name);
-        let trust = Verifier::new(pem::authorities(&ca).unwrap(), Mode::Standard);
+        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), Mode::Standard);
         let own = SingleCertAndKey::from(pem::identity(&file, &file).unwrap());
         let config = ClientConfig::builder_with_provider(provider.into())
             .with_protocol_versions(&[&version::TLS12])
@@ -139,7 +139,7 @@ fn constrained_ca_cannot_present_its_own_certificate() {
 /// Returns whether the fixture `name` is accepted as a server certificate, and as a client certificate.
 fn accepted_roles(ca: &Path, name: &str) -> [bool; 2] {
     let (file, trust) =
-        (form(name).0, Verifier::new(pem::authorities(ca).unwrap(), Mode::Standard));
+        (form(name).0, Verifier::new(pem::load_ca_file(ca).unwrap(), Mode::Standard));
     let (chain, now) = (&pem::identity(&file, &file).unwrap().cert, UnixTime::now());
     let server =
         trust.verify_server_cert(&chain[0], &chain[1..], &server_name(LOCAL).unwrap(), &[], now);
@@ -160,9 +160,9 @@ fn missing_host_name_is_only_a_warning_on_a_single_node() {
 #[test]
 fn a_common_name_in_utf_16_is_not_read_as_ascii() {
     let (node, host) = (files("common-name-utf-16"), "db.example.com:1");
-    let server = NodeTls::load(&node, &Requirements::default()).unwrap().accept_client();
+    let server = NodeTls::load(&node, &CertRequirements::default()).unwrap().accept_client();
     assert_refused(
-        handshake(&client("common-name-utf-16", None), host, server),
+        handshake(&client_trusting("common-name-utf-16", None), host, server),
         &["not valid for"],
     );
 }
@@ -171,7 +171,7 @@ fn a_common_name_in_utf_16_is_not_read_as_ascii() {
 fn no_byte_of_a_rewritten_certificate_can_be_changed() {
     for name in ["version-1", "common-name", "marked-as-authority"] {
         let (file, ca) = form(name);
-        let trust = Verifier::new(pem::authorities(&ca).unwrap(), Mode::Standard);
+        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), Mode::Standard);
         let host = server_name(LOCAL).unwrap();
         let verify = |der: Vec<u8>| {
             trust.verify_server_cert(&der.into(), &[], &host, &[], UnixTime::now()).is_ok()
@@ -190,7 +190,7 @@ fn no_byte_of_a_rewritten_certificate_can_be_changed() {
 fn p521_and_sha512_verifiers_reject_a_bad_signature() {
     for name in ["p521", "p521-sha384", "p521-sha512", "p256-sha512", "public-p384-sha512"] {
         let (file, ca) = form(name);
-        let trust = Verifier::new(pem::authorities(&ca).unwrap(), Mode::Standard);
+        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), Mode::Standard);
         let chain = &pem::identity(&file, &file).unwrap().cert;
         let (mut changed, host) = (chain[0].to_vec(), server_name(LOCAL).unwrap());
         *changed.last_mut().unwrap() ^= 1;
@@ -206,10 +206,10 @@ fn common_name_follows_the_usual_host_matching_rules() {
         ("common-name-wildcard", "a.example.com:1", "a.b.example.com:1"),
         ("within-constraints", "DB.example.com:1", "example.com:1"),
     ] {
-        let node = NodeTls::load(&files(name), &Requirements::default()).unwrap();
-        handshake(&client(name, None), good, node.accept_client()).unwrap();
+        let node = NodeTls::load(&files(name), &CertRequirements::default()).unwrap();
+        handshake(&client_trusting(name, None), good, node.accept_client()).unwrap();
         assert_refused(
-            handshake(&client(name, None), bad, node.accept_client()),
+            handshake(&client_trusting(name, None), bad, node.accept_client()),
             &["not valid for"],
         );
     }
@@ -219,10 +219,11 @@ fn common_name_follows_the_usual_host_matching_rules() {
 fn nonstandard_peers_are_accepted_only_if_lenient() {
     let strict = NodeTls::load(&files("usual"), &localhost()).unwrap();
     let lenient =
-        NodeTls::load(&files("usual"), &Requirements { is_lenient: true, ..localhost() }).unwrap();
+        NodeTls::load(&files("usual"), &CertRequirements { is_lenient: true, ..localhost() })
+            .unwrap();
     for name in ["servers-only", "public-p384-sha512", "version-1", "common-name"] {
         let other = NodeTls::load(&files(name), &localhost()).unwrap();
-        assert!(other.is_nonstandard && !strict.is_nonstandard && !lenient.is_nonstandard);
+        assert!(other.nonstandard_cert && !strict.nonstandard_cert && !lenient.nonstandard_cert);
         assert_refused(
             handshake(&other.connector, LOCAL, strict.accept_node()),
             &["tls.lenient_peers"],
@@ -235,7 +236,7 @@ fn nonstandard_peers_are_accepted_only_if_lenient() {
         handshake(&strict.connector, LOCAL, nameless.accept_node()),
         &["subjectAltName"],
     );
-    let foreign = client("usual", Some("self-signed"));
+    let foreign = client_trusting("usual", Some("self-signed"));
     assert_refused(handshake(&foreign, LOCAL, lenient.accept_node()), &["no authority"]);
 }
 
@@ -245,7 +246,7 @@ fn client_certificates_are_accepted_unless_server_only() {
     let files = NodeFiles { client_ca, ..files("servers-only") };
     assert_refused(NodeTls::load(&files, &localhost()), &["tls.peer_cert_file", "openssl"]);
     let node = NodeTls::load(&files, &single_node()).unwrap();
-    let show = |name| handshake(&client("usual", Some(name)), LOCAL, node.accept_client());
+    let show = |name| handshake(&client_trusting("usual", Some(name)), LOCAL, node.accept_client());
     for name in ["version-1", "clients-only", "marked-as-authority", "within-constraints"] {
         show(name).expect(name);
     }
@@ -267,8 +268,8 @@ fn clients_and_nodes_are_shown_different_certificates() {
         client_ca: None,
     };
     let node = NodeTls::load(&with_public(form("servers-only").0), &localhost()).unwrap();
-    assert!(!node.is_nonstandard && node.expires_at == 4_039_372_800);
-    handshake(&client("servers-only", None), LOCAL, node.accept_client()).unwrap();
+    assert!(!node.nonstandard_cert && node.expires_at == 4_039_372_800);
+    handshake(&client_trusting("servers-only", None), LOCAL, node.accept_client()).unwrap();
     handshake(&node.connector, LOCAL, node.accept_client()).unwrap();
     handshake(&node.connector, LOCAL, node.accept_node()).unwrap();
     let public = form("servers-only").0;
@@ -285,7 +286,8 @@ fn clients_and_nodes_are_shown_different_certificates() {
 fn server_certificate_in_the_ca_file_is_pinned() {
     let nameless = NodeTls::load(&files("self-signed-nameless"), &single_node()).unwrap();
     assert!(nameless.warning.is_some());
-    handshake(&client("self-signed-nameless", None), LOCAL, nameless.accept_client()).unwrap();
+    handshake(&client_trusting("self-signed-nameless", None), LOCAL, nameless.accept_client())
+        .unwrap();
 
     let node = NodeTls::load(&files("usual"), &localhost()).unwrap();
     let pinning = |file: PathBuf| ClientTls::pinning(&file, None).unwrap();
@@ -296,7 +298,7 @@ fn server_certificate_in_the_ca_file_is_pinned() {
 
     let directory = tempfile::tempdir().unwrap();
     let old = Authority::new(directory.path(), "ca").issue_until("old", &[], 2001);
-    let listed = pem::authorities(&old).unwrap();
+    let listed = pem::load_ca_file(&old).unwrap();
     let (trust, host) = (Verifier::new(listed.clone(), Mode::Pinned), "a".try_into().unwrap());
     let verified =
         trust.verify_server_cert(&listed.trusted[0].der, &[], &host, &[], UnixTime::now());

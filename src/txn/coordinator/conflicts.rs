@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use sunstar_base::{Micros, Slot, Time};
 
 use crate::answer::Answer;
-use crate::locks::{ANY_OWNER, OVERDUE_PREFIX, Verb};
+use crate::locks::{ANY_OWNER, LockOp, OVERDUE_PREFIX};
 
 /// How often a multi-client transaction may retry a round immediately before it joins the lock queue.
-const RETRIES_MAX: usize = 3;
+const ROUND_RETRIES_MAX: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
@@ -21,7 +21,7 @@ pub(super) struct Conflicts {
     /// The time of the first conflict since the transaction last made progress.
     blocked_since: Option<Time>,
     /// Whether the last wait ended without a lock queue confirming that the lock's owner is still active.
-    pub(super) unconfirmed: bool,
+    pub(super) owner_unconfirmed: bool,
     /// Whether a lock queue has reported that the lock owner's lease has expired.
     pub(super) is_overdue: bool,
     /// The slots where the transaction has a lock queue entry. Entries outlive restarts, so each attempt gets further.
@@ -47,25 +47,26 @@ impl Conflicts {
     }
 
     pub(super) fn has_timed_out(&self, now: Time, patience: Micros) -> bool {
-        self.unconfirmed && self.blocked_since.is_some_and(|since| now.since(since) >= patience)
+        self.owner_unconfirmed
+            && self.blocked_since.is_some_and(|since| now.since(since) >= patience)
     }
 
     pub(super) const fn record_progress(&mut self) {
-        (self.blocked_since, self.unconfirmed, self.is_overdue) = (None, false, false);
+        (self.blocked_since, self.owner_unconfirmed, self.is_overdue) = (None, false, false);
     }
 
-    /// Ends the round, and returns the calls that wait in the lock queues. With `has_locks`, they wait only for the
-    /// current owners, because later owners may be older.
+    /// Ends the round, and returns the requests that join the lock queues. With `has_locks`, the transaction waits only
+    /// for the current lock owners, because later owners may be older transactions.
     pub(super) fn join_queues(&mut self, ticket: u64, has_locks: bool) -> Vec<(Slot, Vec<u8>)> {
         (self.must_yield, self.is_overdue) = (false, false);
-        self.unconfirmed = self.blocked_slots.iter().any(|(_, wanted)| wanted.is_none());
+        self.owner_unconfirmed = self.blocked_slots.iter().any(|(_, wanted)| wanted.is_none());
         let calls = self.blocked_slots.drain(..).filter_map(|(slot, wanted)| {
             let mut wanted = wanted?;
             if !has_locks {
                 wanted[..ANY_OWNER.len()].copy_from_slice(&ANY_OWNER);
             }
             self.queued_slots.insert(slot);
-            Some((slot, Verb::QueueForLock.call(&[&ticket.to_le_bytes(), &wanted])))
+            Some((slot, LockOp::QueueForLock.encode(&[&ticket.to_le_bytes(), &wanted])))
         });
         calls.collect()
     }
@@ -73,12 +74,12 @@ impl Conflicts {
     /// Records the reply that ended a lock wait, or `None` if the wait failed.
     pub(super) fn on_wait_reply(&mut self, answer: Option<&[u8]>) {
         self.is_overdue |= answer.is_some_and(|it| it.starts_with(OVERDUE_PREFIX));
-        self.unconfirmed |= answer.is_none() || self.is_overdue;
+        self.owner_unconfirmed |= answer.is_none() || self.is_overdue;
     }
 
     /// Ends the round so that it is repeated at once, if that is much cheaper than preparing the `locked` slots again.
     pub(super) fn maybe_retry(&mut self, locked: usize) -> bool {
-        let pays = self.retries < RETRIES_MAX && 2 * self.blocked_slots.len() < locked;
+        let pays = self.retries < ROUND_RETRIES_MAX && 2 * self.blocked_slots.len() < locked;
         if pays {
             self.retries += 1;
             self.clear_round();
@@ -94,6 +95,6 @@ impl Conflicts {
     /// Returns the calls that remove the transaction's lock queue entries.
     pub(super) fn leave_queues(&mut self, ticket: u64) -> Vec<(Slot, Vec<u8>)> {
         let places = std::mem::take(&mut self.queued_slots).into_iter();
-        places.map(|slot| (slot, Verb::LeaveQueue.call(&[&ticket.to_le_bytes()]))).collect()
+        places.map(|slot| (slot, LockOp::LeaveQueue.encode(&[&ticket.to_le_bytes()]))).collect()
     }
 }

@@ -9,7 +9,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 
 use super::host::{Buffer, Host, Method};
-use super::{Coordinator, Grouping, Phase};
+use super::{Coordinator, GroupPrepare, Phase};
 use crate::keepers::Keepers;
 use crate::rehearsal::Plan;
 use crate::step::Step;
@@ -20,13 +20,13 @@ const PLAN_BYTES_MAX: usize = 1 << 20;
 impl<B: Buffer, E> Coordinator<B, E> {
     /// Decides whether to prepare per group. A woken blocked client cannot, because its keys are reserved per slot.
     pub(super) fn begin_per_group(&mut self, slots: &[Slot], host: &impl Host<B>) {
-        let delegates_scripts = self.method == Method::Delegated;
+        let delegates_scripts = self.strategy == Method::Delegated;
         if delegates_scripts {
-            self.method = Method::Drafted;
+            self.strategy = Method::Drafted;
         }
         self.per_group =
-            Some(Grouping { slots: Vec::new(), representatives: None, delegates_scripts });
-        if !host.prepares_groups() || self.params.is_woken || self.method == Method::Tried {
+            Some(GroupPrepare { slots: Vec::new(), representatives: None, delegates_scripts });
+        if !host.prepares_groups() || self.params.is_woken || self.strategy == Method::Tried {
             self.stop_per_group();
         }
         self.set_slots(slots);
@@ -43,7 +43,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Switches to per-slot prepares. The caller must ensure that no per-group lock remains.
     pub(super) fn stop_per_group(&mut self) {
         if self.per_group.take().is_some_and(|it| it.delegates_scripts) {
-            self.method = Method::Rehearsed;
+            self.strategy = Method::Rehearsed;
         }
     }
 
@@ -66,11 +66,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Chooses each group's representative slot for this attempt, unless that was already done.
     pub(super) fn choose_representatives(&mut self, host: &impl Host<B>) {
         let primary = self.transaction.home;
-        if let Some(Grouping { slots, representatives: keepers @ None, .. }) = &mut self.per_group {
+        if let Some(GroupPrepare { slots, representatives: keepers @ None, .. }) =
+            &mut self.per_group
+        {
             let keepers = keepers.insert(Keepers::new(primary, host.group_of(primary)));
             // For a trial run, add no slots yet: it may not use all declared keys, and a group's representative should
             // be a used slot.
-            for &slot in slots.iter().filter(|_| self.method != Method::Rehearsed) {
+            for &slot in slots.iter().filter(|_| self.strategy != Method::Rehearsed) {
                 keepers.add(slot, host.group_of(slot));
             }
         }
@@ -101,7 +103,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return self.continue_per_slot();
         }
         self.choose_representatives(host);
-        let Some(Grouping { representatives: Some(keepers), .. }) = &mut self.per_group else {
+        let Some(GroupPrepare { representatives: Some(keepers), .. }) = &mut self.per_group else {
             return true;
         };
         let mut joined = BTreeMap::<_, Vec<u8>>::new();

@@ -15,7 +15,7 @@ pub trait Host<B: Buffer> {
     /// Returns the current monotonic time.
     fn now(&self) -> Time;
 
-    /// The timeout for a lock that has outlasted its lease.
+    /// Returns how long a transaction waits for a conflicting lock whose lease has expired.
     fn patience(&self) -> Micros;
 
     /// Returns a globally unique ID for a transaction attempt.
@@ -111,7 +111,7 @@ pub trait Host<B: Buffer> {
     fn note(&mut self, _: Event) {}
 }
 
-/// How a transaction determines its requests to non-primary slots. Each method can handle the calls of earlier variants.
+/// How a transaction determines its requests to non-primary slots. Later variants are more general.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
     /// The host derives the requests locally, which saves the first `TRY`. They must not depend on any reply.
@@ -119,7 +119,7 @@ pub enum Method {
     Drafted,
     /// Like `Drafted`, with each script sent whole to its keys' group. Falls back to `Rehearsed` if a script spans groups.
     Delegated,
-    /// The primary slot tries the call, and answers with the requests that it needs.
+    /// The primary slot tries to execute the call, and returns the requests that other slots must prepare first.
     Tried,
     /// The host runs the call on copies of its keys and produces the reply. The primary slot sees only the writes.
     Rehearsed,
@@ -147,7 +147,7 @@ pub struct Start {
 
 /// A buffer for an encoded call. A gateway's implementation shares large byte strings instead of copying them.
 pub trait Buffer: Debug + Default + From<Vec<u8>> {
-    /// The bytes of an answer, or a part of them.
+    /// A handle to the bytes of a slot's response, or to a subslice of them.
     type Piece: Debug + Deref<Target = [u8]> + From<Vec<u8>>;
 
     /// Returns an owned handle to `part`, which must be a subslice of `piece`.
@@ -156,7 +156,7 @@ pub trait Buffer: Debug + Default + From<Vec<u8>> {
     /// The buffer's length in bytes.
     fn size(&self) -> usize;
 
-    /// Appends a few whole arguments, or the length of one.
+    /// Appends a short byte string: a few encoded arguments, or one argument's length prefix.
     fn add_bytes(&mut self, bytes: &[u8]);
 
     /// Appends the bytes of `piece`.

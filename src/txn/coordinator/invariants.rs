@@ -14,20 +14,21 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let Self { transaction, in_flight, participants, locked_slots: locked, .. } = self;
         assert!(locked.is_subset(participants), "{transaction:?} would not release {locked:?}");
         assert!(
-            self.ranges.is_none() || transaction.is_wide(),
+            self.slot_ranges.is_none() || transaction.is_wide(),
             "{transaction:?} locks ranges, but is not the oldest"
         );
 
         // Without a step in flight the host would never call again, so an unfinished transaction would hang.
-        let has_ended = matches!(self.phase, Phase::Ending(false) | Phase::RemovingDecision);
+        let has_ended =
+            matches!(self.phase, Phase::ApplyingDecision(false) | Phase::RemovingDecision);
         assert!(*in_flight > 0 || has_ended, "{transaction:?} waits, but has no step in flight");
 
         match self.phase {
-            Phase::Trying => self.check_commit(),
+            Phase::TryingAtPrimary => self.check_commit(),
             Phase::Preparing => self.check_round(),
             Phase::Backoff(_)
             | Phase::Probing(_)
-            | Phase::Ending(true)
+            | Phase::ApplyingDecision(true)
             | Phase::RemovingDecision => {
                 assert!(locked.is_empty(), "{transaction:?} has let go, but keeps {locked:?}");
             }
@@ -35,7 +36,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Checks that everything that a possibly committing step relies on is locked.
+    /// Checks that, while a step that may commit is in flight, every slot with a prepare result is locked.
     fn check_commit(&self) {
         let Self { transaction, in_flight, .. } = self;
         assert!(*in_flight == 1, "{transaction:?} commits beside other steps: {in_flight}");
@@ -51,11 +52,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let Self { transaction, bytes_in_flight: window, .. } = self;
         // Without the primary slot's fence, recovery could not abort a transaction whose lock it finds.
         assert!(
-            self.step == Step::Ask || transaction.fence != NO_FENCE,
+            self.round_step == Step::Ask || transaction.fence != NO_FENCE,
             "{transaction:?} locks without a fence"
         );
         let all: usize = self.requests.values().map(|it| it.len()).sum();
-        let unsent: usize = self.unsent.iter().map(|slot| self.requests[slot].len()).sum();
+        let unsent: usize = self.unsent_slots.iter().map(|slot| self.requests[slot].len()).sum();
         assert!(window + unsent == all, "{transaction:?} counts {window} of {all} bytes as sent");
     }
 }

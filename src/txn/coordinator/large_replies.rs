@@ -5,13 +5,13 @@ use super::host::{Buffer, Failure, Host, Method};
 use super::{Coordinator, Phase, ReplyMode};
 use crate::answer::REPLY_TOO_LARGE;
 
-/// Prepare results up to this multiple of the call's size are not large: they reflect many requests, not big values.
+/// Prepare results count as large only above this multiple of the call's size. Below it, they reflect many requests.
 const RESULT_TO_CALL_SIZE_RATIO: usize = 4;
 
 impl<B: Buffer, E> Coordinator<B, E> {
     /// Returns whether the host must keep the trial run's state, either for the reply or to clean up a failing attempt.
     pub fn needs_rehearsal(&self) -> bool {
-        self.method == Method::Rehearsed || matches!(self.phase, Phase::Failing(..))
+        self.strategy == Method::Rehearsed || matches!(self.phase, Phase::Failing(..))
     }
 
     /// Ends the attempt after a group has rejected a per-group step with `answer`.
@@ -31,7 +31,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Ends the attempt so that the call gets a trial run at the gateway. Returns false if it must run in its primary slot.
     fn switch_to_trial_run(&mut self, host: &impl Host<B>) -> bool {
         let needs_primary =
-            self.is_pinned || self.params.is_woken || self.reply_mode == ReplyMode::Logged;
+            self.is_pinned || self.params.is_woken || self.reply_mode == ReplyMode::ThroughLog;
         if self.delegates_scripts() {
             self.fall_back_to_slots();
         } else if self.params.is_shared {
@@ -39,7 +39,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         } else if needs_primary || host.receipts_max().is_none() {
             return false;
         } else {
-            (self.method, self.reply_mode) = (Method::Rehearsed, ReplyMode::Rehearsed);
+            (self.strategy, self.reply_mode) = (Method::Rehearsed, ReplyMode::TrialRun);
             self.phase = Phase::Failing(None, self.transaction.home);
         }
         true
@@ -48,7 +48,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Executes the call through the log after all, because the trial run that was to keep its large replies out of the
     /// log hit a limit. Log entries may have more memory available than reads or the host.
     pub(super) fn fall_back_to_log(&mut self) {
-        (self.method, self.reply_mode) = (Method::Drafted, ReplyMode::Logged);
+        (self.strategy, self.reply_mode) = (Method::Drafted, ReplyMode::ThroughLog);
         self.fall_back_to_slots();
     }
 }

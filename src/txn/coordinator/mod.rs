@@ -9,8 +9,8 @@
 //! ```
 //!
 //! A host that can *draft* the call, by running it without keys, finds its requests without asking the primary. Then only
-//! the last `Trying` is left. A host that rehearses the call decides what each round is to ask (`rehearsed`),
-//! and `Trying` is the commit. In both cases one slot may stand for all of its group (`grouping`).
+//! the last `TryingAtPrimary` is left. A host that rehearses the call decides what each round is to ask (`rehearsed`),
+//! and `TryingAtPrimary` is the commit. In both cases one slot may stand for all of its group (`grouping`).
 //!
 //! A transaction that has locks waits only for a younger one. So nothing deadlocks, and the oldest gets through
 //! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). It waits for a group that seems down only without locks (`outage`).
@@ -36,7 +36,7 @@ use sunstar_base::{Micros, Slot, Time};
 
 use self::conflicts::Conflicts;
 use crate::answer::Answer;
-use crate::dating::{Terms, Timing, Validity};
+use crate::dating::{StepParams, Times, Validity};
 use crate::keepers::Keepers;
 use crate::locks::lock_queue_ticket;
 use crate::planted::{PlantedBug, is_planted};
@@ -58,7 +58,7 @@ const LEASE_MAX: Micros = Micros::from_secs(3_600);
 const RETRY_PAUSE: Micros = Micros::from_millis(5);
 
 /// How many times the pause before a new attempt doubles.
-const DOUBLINGS_MAX: u32 = 6;
+const BACKOFF_SHIFT_MAX: u32 = 6;
 
 /// The approximate limit on request bytes in flight. Each step has the same timeout, however many are in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
@@ -68,16 +68,17 @@ const PREPARE_ROUNDS_MAX: u32 = 1_000;
 const PREPARE_TIME_MAX: Micros = Micros::from_secs(10);
 const PREPARE_ROUNDS_MIN: u32 = 16;
 
-/// `PREPARE_TIME_MAX` for a transaction that locks ranges. All other clients wait for it, and must get their turn before they time out.
+/// The prepare time limit for a transaction that locks slot ranges. It is short because the transaction blocks all
+/// other clients, which must not time out.
 const RANGE_LOCK_TIME_MAX: Micros = Micros::from_secs(2);
 
 /// The largest call whose per-slot requests the host derives locally, without asking the primary slot.
 const LOCAL_PLAN_BYTES_MAX: usize = 512 << 10;
 
-/// The answer to a step, or the reply to the transaction.
+/// The outcome of one step or of the whole transaction: the response bytes, or a failure.
 pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
 
-/// Leads a transaction from its first attempt until its last slot is released.
+/// The state machine that coordinates a transaction, from its first attempt until its last slot is unlocked.
 #[derive(Debug)]
 pub struct Coordinator<B: Buffer, E> {
     /// The encoded script sources (`SOURCES` prefix) that are sent ahead of the call, and the transaction's call.
@@ -86,16 +87,16 @@ pub struct Coordinator<B: Buffer, E> {
     /// Whether the primary slot is fixed, as when the call stores a record there.
     is_pinned: bool,
     /// The ranges that a call on the whole keyspace locks instead of slots. Each is named by its first slot.
-    ranges: Option<SlotRanges>,
+    slot_ranges: Option<SlotRanges>,
     /// How the per-slot requests are determined. Falls back from `Drafted` to `Tried` if deriving them locally fails.
-    method: Method,
+    strategy: Method,
     trial_run: TrialRunState,
     reply_mode: ReplyMode,
     /// The state for preparing once per group, or `None` if the transaction prepares slot by slot.
-    per_group: Option<Grouping>,
+    per_group: Option<GroupPrepare>,
     transaction: Transaction,
     /// The lock queue ticket and timestamp. The groups' clocks read that timestamp at the local time `timestamp_taken_at`.
-    params: Terms,
+    params: StepParams,
     timestamp_taken_at: Time,
     /// When the steps of this round were sent.
     sent_at: Time,
@@ -104,17 +105,16 @@ pub struct Coordinator<B: Buffer, E> {
     phase: Phase<E>,
     /// The number of times the transaction has restarted.
     attempts: u32,
-    /// How many rounds of requests this attempt has had, and the slots that may have locks for it.
-    rounds: u32,
+    /// The number of prepare rounds in this attempt, and the slots in which the attempt may hold locks.
+    round_count: u32,
     participants: BTreeSet<Slot>,
     /// The participants that have confirmed their locks.
     locked_slots: BTreeSet<Slot>,
     votes: BTreeMap<Slot, B::Piece>,
-    /// The step that this round sends to each slot.
-    step: Step,
+    round_step: Step,
     /// The unanswered requests, the slots whose requests are not sent yet, and the total size of the sent ones.
     requests: BTreeMap<Slot, B::Piece>,
-    unsent: VecDeque<Slot>,
+    unsent_slots: VecDeque<Slot>,
     bytes_in_flight: usize,
     in_flight: usize,
     conflicts: Conflicts,
@@ -124,7 +124,7 @@ pub struct Coordinator<B: Buffer, E> {
 
 /// The state of a transaction that sends one prepare per group instead of one per slot.
 #[derive(Debug)]
-struct Grouping {
+struct GroupPrepare {
     /// The slots of the keys in the transaction's call.
     slots: Vec<Slot>,
     /// The representative slot of each group, chosen once this attempt has its primary slot.
@@ -136,15 +136,14 @@ struct Grouping {
 /// Whether large replies have changed how a transaction is executed (see `large_replies`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReplyMode {
-    /// The replies are small, so the transaction keeps its original method.
+    /// The replies are small, so they do not change how the transaction is executed.
     Ordinary,
     /// The replies are large, so the call gets a trial run at the gateway to keep them out of the log.
-    Rehearsed,
+    TrialRun,
     /// The trial run at the gateway hit a limit, so the large replies go through the log after all.
-    Logged,
+    ThroughLog,
 }
 
-/// The progress of this attempt's trial run at the gateway.
 #[derive(Debug, Default)]
 struct TrialRunState {
     has_begun: bool,
@@ -160,7 +159,7 @@ struct TrialRunState {
 
 #[derive(Debug)]
 enum Phase<E> {
-    Trying,
+    TryingAtPrimary,
     Preparing,
     /// The trial run has yielded, so that the host can do other work.
     Paused,
@@ -173,23 +172,22 @@ enum Phase<E> {
     /// The transaction releases its locks and waits to restart. Holds the suggested primary slot for the next attempt.
     Backoff(Slot),
     /// The transaction releases its locks, and checks that the groups it needs are reachable before locking again.
-    Probing(Probe<E>),
+    Probing(OutageProbe<E>),
     /// The primary slot is being asked whether the transaction has committed.
     Resolving,
     /// The slots are being committed or aborted. If `true`, the decision record can be removed afterwards.
-    Ending(bool),
-    /// The record of the decision is being removed.
+    ApplyingDecision(bool),
     RemovingDecision,
 }
 
 /// The state of a check that some groups are reachable before the next attempt.
 #[derive(Debug)]
-struct Probe<E> {
-    start: Time,
+struct OutageProbe<E> {
+    started_at: Time,
     /// The error with which the transaction fails once its in-flight steps complete.
     error: Option<Failure<E>>,
     /// The groups that are probed because they seem to be down. If there are any, the wait may be long.
-    suspects: BTreeSet<u32>,
+    suspect_groups: BTreeSet<u32>,
 }
 
 impl<B: Buffer, E> Coordinator<B, E> {
@@ -211,9 +209,16 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let lease = Micros(BASE_LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
         let idle = Self::new_idle(transaction, host.now());
         let ticket = lock_queue_ticket(since.0, transaction.nonce);
-        let params = Terms { ticket, is_woken, is_shared, ..idle.params };
-        let mut coordinator =
-            Self { scripts, call, is_pinned: primary.is_some(), method, params, lease, ..idle };
+        let params = StepParams { ticket, is_woken, is_shared, ..idle.params };
+        let mut coordinator = Self {
+            scripts,
+            call,
+            is_pinned: primary.is_some(),
+            strategy: method,
+            params,
+            lease,
+            ..idle
+        };
         coordinator.begin_per_group(slots, host);
         coordinator.propose_timestamp(host);
         coordinator.begin_round(Micros(0), host);
@@ -229,32 +234,32 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn new_idle(transaction: Transaction, now: Time) -> Self {
-        let (scripts, call, participants, locked_slots, votes, requests, unsent) =
+        let (scripts, call, participants, locked_slots, votes, requests, unsent_slots) =
             Default::default();
         Self {
             scripts,
             call,
             is_pinned: false,
-            ranges: None,
-            method: Method::Tried,
+            slot_ranges: None,
+            strategy: Method::Tried,
             trial_run: TrialRunState::default(),
             reply_mode: ReplyMode::Ordinary,
             per_group: None,
-            step: Step::Hold,
+            round_step: Step::Hold,
             transaction,
-            params: Terms::default(),
+            params: StepParams::default(),
             timestamp_taken_at: now,
             sent_at: now,
             started_at: now,
             lease: BASE_LEASE,
-            phase: Phase::Trying,
+            phase: Phase::TryingAtPrimary,
             attempts: 0,
-            rounds: 0,
+            round_count: 0,
             participants,
             locked_slots,
             votes,
             requests,
-            unsent,
+            unsent_slots,
             bytes_in_flight: 0,
             in_flight: 0,
             conflicts: Conflicts::default(),
@@ -265,18 +270,18 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Whether the transaction has no locks and is about to begin again. Its call may then be [replaced](Self::extend).
     pub const fn is_yielding(&self) -> bool {
         matches!(self.phase, Phase::Backoff(_))
-            && self.ranges.is_none()
+            && self.slot_ranges.is_none()
             && matches!(self.reply_mode, ReplyMode::Ordinary)
     }
 
     /// Whether the transaction is in its first attempt, and waits only for the answers to its steps.
     pub const fn is_prompt(&self) -> bool {
-        self.attempts == 0 && matches!(self.phase, Phase::Preparing | Phase::Trying)
+        self.attempts == 0 && matches!(self.phase, Phase::Preparing | Phase::TryingAtPrimary)
     }
 
     /// Returns whether the transaction has ended and every slot has been notified.
     pub const fn has_released(&self) -> bool {
-        matches!(self.phase, Phase::Ending(_)) && self.in_flight == 0
+        matches!(self.phase, Phase::ApplyingDecision(_)) && self.in_flight == 0
             || matches!(self.phase, Phase::RemovingDecision)
     }
 
@@ -290,7 +295,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// # Panics
     /// Unless `is_yielding` is true.
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B), slots: &[Slot]) {
-        assert!(self.is_yielding(), "round {} of attempt {}", self.rounds, self.attempts);
+        assert!(self.is_yielding(), "round {} of attempt {}", self.round_count, self.attempts);
         (self.scripts, self.call, self.params.is_shared) = (sources, call, true);
         self.set_slots(slots);
     }
@@ -304,11 +309,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
     ) -> Option<Told<B, E>> {
         self.in_flight -= 1;
         match &mut self.phase {
-            Phase::Trying => return self.on_try(outcome, host),
+            Phase::TryingAtPrimary => return self.on_try_reply(outcome, host),
             Phase::Resolving => self.on_resolve_reply(outcome, host),
             Phase::Preparing => self.on_prepare_reply(slot, outcome, host),
             Phase::Probing(_) => self.on_probe_reply(slot, outcome, host),
-            Phase::Ending(is_done) => {
+            Phase::ApplyingDecision(is_done) => {
                 *is_done &= outcome.is_ok() || is_planted(PlantedBug::DecisionForgottenEarly);
             }
             Phase::AwaitingLocks | Phase::Backoff(_) => {
@@ -322,8 +327,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Begins the next phase if this one has no step in flight.
     fn advance_phase(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
         while self.in_flight == 0 {
-            match std::mem::replace(&mut self.phase, Phase::Ending(false)) {
-                Phase::Preparing | Phase::Trying
+            match std::mem::replace(&mut self.phase, Phase::ApplyingDecision(false)) {
+                Phase::Preparing | Phase::TryingAtPrimary
                     if let Some(slot) = self.conflicts.first_slot() =>
                 {
                     self.wait_for_locks(slot, host);
@@ -345,12 +350,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 }
                 Phase::Backoff(primary) => self.restart(primary, host),
                 Phase::Probing(probe) => self.phase = self.end_probe(probe),
-                Phase::Ending(true) => {
+                Phase::ApplyingDecision(true) => {
                     self.phase = Phase::RemovingDecision;
                     self.send(self.transaction.home, Step::Forget, host);
                 }
-                Phase::Ending(false) | Phase::RemovingDecision => break,
-                Phase::Trying | Phase::Resolving => unreachable!("their one step is in flight"),
+                Phase::ApplyingDecision(false) | Phase::RemovingDecision => break,
+                Phase::TryingAtPrimary | Phase::Resolving => {
+                    unreachable!("their one step is in flight")
+                }
             }
         }
         None
@@ -359,7 +366,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Starts a round: resumes the trial run, prepares the locally derived requests, or sends `TRY` to the primary slot.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
         let draft = self.plan_requests_locally(host);
-        if self.method == Method::Rehearsed {
+        if self.strategy == Method::Rehearsed {
             return self.advance_trial_run(pause, host);
         }
         self.choose_representatives(host);
@@ -383,7 +390,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn plan_requests_locally(&mut self, host: &mut impl Host<B>) -> Option<SlotPayloads> {
-        if self.method != Method::Drafted || self.rounds > 0 {
+        if self.strategy != Method::Drafted || self.round_count > 0 {
             return None;
         }
         let fits = self.call.size() <= LOCAL_PLAN_BYTES_MAX;
@@ -397,8 +404,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn stop_local_planning(&mut self) {
-        if self.method == Method::Drafted {
-            self.method = Method::Tried;
+        if self.strategy == Method::Drafted {
+            self.strategy = Method::Tried;
         }
     }
 
@@ -408,7 +415,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         // Only the first round leaves the primary slot unlocked. Later rounds lock it, so that writes cannot keep
         // changing the requests.
-        let step = if self.rounds > 0 { Step::TryHolding } else { Step::Try };
+        let step = if self.round_count > 0 { Step::TryHolding } else { Step::Try };
         self.renew_lease(host.now());
         let mut call = B::from([&self.scripts[..], &self.step_prefix(step)].concat());
         let others = self.votes.iter().filter(|(slot, _)| **slot != self.transaction.home);
@@ -418,11 +425,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if let Some(keepers) = self.representatives() {
             call.add_bytes(&call_of([keepers.to_bytes()]));
         }
-        if let Some(ranges) = &self.ranges {
+        if let Some(ranges) = &self.slot_ranges {
             call.add_bytes(&call_of([RUNS, &ranges.to_bytes()]));
         }
         call.add_all(&self.call);
-        (self.phase, self.sent_at) = (Phase::Trying, host.now());
+        (self.phase, self.sent_at) = (Phase::TryingAtPrimary, host.now());
         self.in_flight += 1;
         host.send(pause, self.transaction.home, call);
     }
@@ -437,17 +444,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Proposes the host's current time as the timestamp. No slot is prepared yet, so any value is valid.
     fn propose_timestamp(&mut self, host: &impl Host<B>) {
-        let Terms { ticket, is_woken, is_shared, .. } = self.params;
-        self.params = Terms { ticket, is_woken, is_shared, date: host.date(), ..Terms::default() };
+        let StepParams { ticket, is_woken, is_shared, .. } = self.params;
+        self.params =
+            StepParams { ticket, is_woken, is_shared, date: host.date(), ..StepParams::default() };
         self.timestamp_taken_at = host.now();
     }
 
     /// Adopts the timestamp that the primary slot used, and drops the prepare results if they are not valid at it.
-    fn adopt_timestamp(
-        &mut self,
-        Timing { now, ran_at, validity }: Timing,
-        host: &mut impl Host<B>,
-    ) {
+    fn adopt_timestamp(&mut self, Times { now, ran_at, validity }: Times, host: &mut impl Host<B>) {
         host.note(Event::Dated(now, self.sent_at));
         if !self.params.holds_at(ran_at) {
             self.votes.clear();
@@ -459,7 +463,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Time(host.now().0.saturating_sub(now.saturating_sub(ran_at).saturating_mul(1_000)));
     }
 
-    fn on_try(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) -> Option<Told<B, E>> {
+    fn on_try_reply(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) -> Option<Told<B, E>> {
         let primary = self.transaction.home;
         let bytes = match outcome {
             Ok(bytes) => bytes,
@@ -483,10 +487,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.phase = Phase::Failing(Some(Failure::Endless), primary);
             }
             Some(Answer::Needs(fence, needs)) => {
-                self.participants.extend((self.rounds > 0).then_some(primary));
-                self.locked_slots.extend((self.rounds > 0).then_some(primary));
+                self.participants.extend((self.round_count > 0).then_some(primary));
+                self.locked_slots.extend((self.round_count > 0).then_some(primary));
                 self.stop_local_planning();
-                if let Some(timing) = Timing::from_answer(&bytes) {
+                if let Some(timing) = Times::from_answer(&bytes) {
                     self.adopt_timestamp(timing, host);
                 }
                 self.transaction.fence = fence;
@@ -500,7 +504,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 host.note(Event::Met(primary));
                 (self.trial_run.plan, self.phase) = (None, Phase::Preparing);
             }
-            Some(Answer::NeedsRuns) if self.ranges.is_none() => self.restart_with_ranges(host),
+            Some(Answer::NeedsRuns) if self.slot_ranges.is_none() => self.restart_with_ranges(host),
             Some(Answer::Foreign) if self.per_group.is_some() => self.on_reject(&bytes, host),
             Some(Answer::Busy(_)) => self.on_lock_conflict(primary, &bytes, host),
             Some(Answer::Aborted) => {
@@ -524,21 +528,22 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn restart_with_ranges(&mut self, host: &mut impl Host<B>) {
         let primary = self.transaction.home;
         (self.is_pinned, self.transaction.since) = (true, 0);
-        self.ranges = Some(SlotRanges::new([], primary));
+        self.slot_ranges = Some(SlotRanges::new([], primary));
         self.stop_local_planning();
         self.stop_per_group();
         self.probe_all(host);
     }
 
     fn exceeds_round_limit(&self, now: Time) -> bool {
-        let time_max = if self.ranges.is_some() { RANGE_LOCK_TIME_MAX } else { PREPARE_TIME_MAX };
-        self.rounds >= PREPARE_ROUNDS_MAX
-            || self.rounds >= PREPARE_ROUNDS_MIN && now.since(self.started_at) >= time_max
+        let time_max =
+            if self.slot_ranges.is_some() { RANGE_LOCK_TIME_MAX } else { PREPARE_TIME_MAX };
+        self.round_count >= PREPARE_ROUNDS_MAX
+            || self.round_count >= PREPARE_ROUNDS_MIN && now.since(self.started_at) >= time_max
     }
 
     /// Reports an unknown commit outcome to the client at once, and asks the primary slot for the decision.
     fn on_unknown_commit(&mut self, error: Failure<E>, host: &mut impl Host<B>) -> Told<B, E> {
-        self.phase = Phase::Ending(false);
+        self.phase = Phase::ApplyingDecision(false);
         if is_planted(PlantedBug::DoubtDropsHolds) {
             self.abort_participants(host);
         } else if !self.participants.is_empty() {
@@ -557,10 +562,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host: &mut impl Host<B>,
     ) {
         // Reaching a further round means that slots were prepared, which counts as progress for the lock timeout.
-        if self.rounds > 0 {
+        if self.round_count > 0 {
             self.conflicts.record_progress();
         }
-        (self.rounds, self.step) = (self.rounds.saturating_add(1), step);
+        (self.round_count, self.round_step) = (self.round_count.saturating_add(1), step);
         self.requests = bodies.into_iter().map(|(slot, body)| (slot, body.into())).collect();
         self.begin_requests(pause, host);
     }
@@ -569,14 +574,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if self.probe_if_group_down(host) {
             return;
         }
-        self.unsent = self.requests.keys().copied().collect();
+        self.unsent_slots = self.requests.keys().copied().collect();
         (self.phase, self.sent_at, self.bytes_in_flight) = (Phase::Preparing, host.now(), 0);
         self.send_requests(pause, host);
     }
 
     fn send_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
         while self.bytes_in_flight < IN_FLIGHT_BYTES_MAX
-            && let Some(slot) = self.unsent.pop_front()
+            && let Some(slot) = self.unsent_slots.pop_front()
         {
             self.bytes_in_flight += self.requests[&slot].len();
             self.send_prepare(slot, pause, host);
@@ -585,10 +590,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn send_prepare(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
         self.renew_lease(host.now());
-        let head = match self.step {
+        let head = match self.round_step {
             Step::Ask => {
                 let terms =
-                    Terms { is_provisional: self.trial_run.allows_stale_reads, ..self.params };
+                    StepParams { is_provisional: self.trial_run.allows_stale_reads, ..self.params };
                 Step::Ask.on_terms(&self.transaction, &terms)
             }
             step if self.delegates_scripts() => {
@@ -599,9 +604,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let (mut call, requests) = (B::from(head), &self.requests[&slot]);
         add_length(&mut call, requests.len());
         call.add_piece(requests);
-        self.append_range_end(&mut call, slot);
+        self.append_last_slot_arg(&mut call, slot);
         self.in_flight += 1;
-        if self.step == Step::Ask {
+        if self.round_step == Step::Ask {
             return host.read(pause, slot, call);
         }
         self.participants.insert(slot);
@@ -609,8 +614,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Appends the last slot of the range that begins at `slot`, if the transaction locks ranges.
-    fn append_range_end(&self, call: &mut B, slot: Slot) {
-        if let Some(ranges) = &self.ranges {
+    fn append_last_slot_arg(&self, call: &mut B, slot: Slot) {
+        if let Some(ranges) = &self.slot_ranges {
             call.add_bytes(&call_of([ranges.last_of(slot).number().to_le_bytes()]));
         }
     }
@@ -620,10 +625,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Ok(bytes) => bytes,
             // A prepare with an unknown outcome has executed no write, so the transaction can fail with a definite timeout.
             Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot, host),
-            // A locally derived request may be one that the real call would never make, such as a write while out of
+            // Retry via the primary slot: the real call may never make this predicted request, such as a write without
             // memory.
             Err(Failure::Refused(_))
-                if self.method == Method::Drafted
+                if self.strategy == Method::Drafted
                     && self.per_group.is_none()
                     && self.can_retry(host) =>
             {
@@ -632,17 +637,19 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 return;
             }
             Err(Failure::Refused(_))
-                if self.reply_mode == ReplyMode::Rehearsed && self.can_retry(host) =>
+                if self.reply_mode == ReplyMode::TrialRun && self.can_retry(host) =>
             {
                 return self.fall_back_to_log();
             }
-            Err(error) if self.step == Step::Ask => return self.fail_attempt(error, slot, host),
+            Err(error) if self.round_step == Step::Ask => {
+                return self.fail_attempt(error, slot, host);
+            }
             Err(error) => return self.on_rejection(error, slot, host),
         };
         match Answer::read(&bytes) {
             Some(Answer::Receipt(receipt)) => {
                 self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                match (self.step, &mut self.trial_run.plan) {
+                match (self.round_step, &mut self.trial_run.plan) {
                     (Step::Hold, _) => _ = self.votes.insert(slot, B::share(&bytes, receipt)),
                     _ if receipt.is_empty() => {}
                     (_, Some(plan)) => {
@@ -651,17 +658,17 @@ impl<B: Buffer, E> Coordinator<B, E> {
                     }
                     (_, None) => self.trial_run.read_results.push((slot, receipt.to_vec())),
                 }
-                self.locked_slots.extend((self.step != Step::Ask).then_some(slot));
-                if let Some(timing) = Timing::from_answer(&bytes) {
+                self.locked_slots.extend((self.round_step != Step::Ask).then_some(slot));
+                if let Some(timing) = Times::from_answer(&bytes) {
                     host.note(Event::Dated(timing.now, self.sent_at));
                     self.params.validity = self.params.validity.and(timing.validity);
                 }
                 self.send_requests(Micros(0), host);
             }
-            // Split the range. In the next round, the primary slot lists the requests for the shorter ranges.
+            // The group does not own part of the slot range, so split it. The next round prepares the shorter ranges.
             Some(Answer::Lacks(lacked)) => {
                 self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                self.ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
+                self.slot_ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
                 self.send_requests(Micros(0), host);
             }
             Some(Answer::Foreign) if self.per_group.is_some() => self.on_reject(&bytes, host),
@@ -699,15 +706,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn fail_attempt(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         let is_early =
             matches!(error, Failure::TooOld) && host.now().since(self.started_at) < host.patience();
-        self.conflicts.unconfirmed = true;
+        self.conflicts.owner_unconfirmed = true;
         self.phase = Phase::Failing((!is_early).then_some(error), slot);
     }
 
     fn retry_round(&mut self, host: &mut impl Host<B>) {
-        let pause = if self.conflicts.unconfirmed { RETRY_PAUSE } else { Micros(0) };
+        let pause = if self.conflicts.owner_unconfirmed { RETRY_PAUSE } else { Micros(0) };
         if !self.requests.is_empty() {
             self.begin_requests(pause, host);
-        } else if self.method == Method::Rehearsed {
+        } else if self.strategy == Method::Rehearsed {
             self.advance_trial_run(pause, host);
         } else {
             self.send_try_to_primary(pause, host);
@@ -720,16 +727,16 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let nonce = host.nonce();
         self.transaction =
             Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
-        (self.rounds, self.trial_run, self.votes, self.requests) = Default::default();
+        (self.round_count, self.trial_run, self.votes, self.requests) = Default::default();
         self.per_group.iter_mut().for_each(|it| it.representatives = None);
         self.propose_timestamp(host);
-        if let Some(ranges) = &mut self.ranges {
+        if let Some(ranges) = &mut self.slot_ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
         }
-        let longest = (RETRY_PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)) - RETRY_PAUSE.0;
+        let longest = (RETRY_PAUSE.0 << self.attempts.min(BACKOFF_SHIFT_MAX)) - RETRY_PAUSE.0;
         self.attempts += 1;
         let pause =
-            if self.conflicts.unconfirmed { host.pause(Micros(longest)) } else { Micros(0) };
+            if self.conflicts.owner_unconfirmed { host.pause(Micros(longest)) } else { Micros(0) };
         self.begin_round(pause, host);
     }
 
@@ -739,7 +746,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn on_resolve_reply(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) {
-        self.phase = Phase::Ending(false);
+        self.phase = Phase::ApplyingDecision(false);
         match outcome.ok().as_deref().and_then(Answer::read) {
             Some(Answer::Committed(slots, _)) => self.finish(&slots, host),
             Some(Answer::Aborted) => self.finish(&[], host),
@@ -750,7 +757,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Ends the transaction: commits `slots` and aborts all other participants.
     fn finish(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
-        self.phase = Phase::Ending(!slots.is_empty());
+        self.phase = Phase::ApplyingDecision(!slots.is_empty());
         (self.call, self.trial_run, self.votes, self.requests) = Default::default();
         let keepers = self.per_group.take().and_then(|it| it.representatives);
         let keeper_of = |slot| keepers.as_ref().and_then(|it| it.delegate_of(slot)).unwrap_or(slot);
@@ -784,7 +791,6 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 }
 
-/// Appends each prepare result as an argument.
 fn append_prepare_results<'a, B: Buffer<Piece: 'a>>(
     call: &mut B,
     receipts: impl Iterator<Item = &'a B::Piece>,

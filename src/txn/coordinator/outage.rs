@@ -15,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::Slot;
 
 use super::host::{Buffer, Failure, Host};
-use super::{Coordinator, Phase, Probe, Told};
+use super::{Coordinator, OutageProbe, Phase, Told};
 use crate::planted::{PlantedBug, is_planted};
 use crate::step::Step;
 
 impl<B: Buffer, E> Coordinator<B, E> {
     /// Whether the transaction has released its locks, and waits for a group that seems down.
     pub fn is_stalled(&self) -> bool {
-        matches!(&self.phase, Phase::Probing(probe) if !probe.suspects.is_empty())
+        matches!(&self.phase, Phase::Probing(probe) if !probe.suspect_groups.is_empty())
     }
 
     /// Stops a stalled transaction from retrying. It has had no effect, and will have none.
@@ -73,9 +73,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return false;
         }
         // Ignore the primary slot while a trial run has only read, because another primary may still be chosen.
-        let is_reading = self.step == Step::Ask && self.participants.is_empty();
+        let is_reading = self.round_step == Step::Ask && self.participants.is_empty();
         let primary = (!is_reading).then_some(self.transaction.home);
-        let ranges = self.ranges.iter().flat_map(|_| host.range_starts());
+        let ranges = self.slot_ranges.iter().flat_map(|_| host.range_starts());
         let needed = self.requests.keys().chain(&self.participants).copied();
         let suspects: BTreeMap<_, _> = needed
             .chain(primary)
@@ -102,13 +102,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Ends this attempt, and probes the groups that own `slots`.
-    fn probe(&mut self, slots: Vec<Slot>, suspects: BTreeSet<u32>, host: &mut impl Host<B>) {
-        let (start, is_stalled) = (host.now(), !suspects.is_empty());
+    fn probe(&mut self, slots: Vec<Slot>, suspect_groups: BTreeSet<u32>, host: &mut impl Host<B>) {
+        let (started_at, is_stalled) = (host.now(), !suspect_groups.is_empty());
         let error = match std::mem::replace(&mut self.phase, Phase::Paused) {
-            Phase::Failing(error, _) | Phase::Probing(Probe { error, .. }) => error,
+            Phase::Failing(error, _) | Phase::Probing(OutageProbe { error, .. }) => error,
             _ => None,
         };
-        self.phase = Phase::Probing(Probe { start, error, suspects });
+        self.phase = Phase::Probing(OutageProbe { started_at, error, suspect_groups });
         // An in-flight prepare may lock its slot after the `DROP`, so that slot gets another `DROP` at the end.
         let unsettled =
             if self.in_flight > 0 { self.participants.clone() } else { BTreeSet::new() };
@@ -126,7 +126,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub(super) fn on_probe_reply(&mut self, slot: Slot, outcome: Told<B, E>, host: &impl Host<B>) {
         let Phase::Probing(probe) = &mut self.phase else { unreachable!("the caller has looked") };
         // A quick rejection shows that the group is available. The next attempt finds out whether the rejection matters.
-        let is_slow = host.now().since(probe.start).0 >= host.patience().0 / 4;
+        let is_slow = host.now().since(probe.started_at).0 >= host.patience().0 / 4;
         match outcome {
             Err(Failure::Uncertain(_)) => _ = probe.error.get_or_insert(Failure::TimedOut),
             Err(error @ Failure::Refused(_)) if is_slow || host.seems_down(slot) => {
@@ -137,10 +137,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Returns the phase that follows once all steps of the probe have their outcomes.
-    pub(super) fn end_probe(&mut self, probe: Probe<E>) -> Phase<E> {
+    pub(super) fn end_probe(&mut self, probe: OutageProbe<E>) -> Phase<E> {
         // Remember the groups that answered the probe. The host may still report them as down, which would stall every
         // attempt.
-        self.responsive_groups.extend(probe.suspects);
+        self.responsive_groups.extend(probe.suspect_groups);
         Phase::Failing(probe.error, self.transaction.home)
     }
 }

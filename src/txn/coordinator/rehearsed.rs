@@ -1,4 +1,4 @@
-//! The rounds of a transaction with a trial run at the gateway (*rehearsal*). It waits, yields and ends like any other.
+//! Drives the rounds of a transaction with a trial run at the gateway. Lock waits and completion use the common code.
 
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
@@ -25,7 +25,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             }
             Some(plan) if !plan.is_stale => return self.commit(plan, pause, host),
             // With all slots locked, a key can only have changed if transaction recovery released the locks.
-            Some(_) if self.ranges.is_some() => self.locked_slots.clear(),
+            Some(_) if self.slot_ranges.is_some() => self.locked_slots.clear(),
             _ => {}
         }
         let due = self.slots_to_lock(host);
@@ -38,16 +38,16 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if !std::mem::replace(&mut self.trial_run.has_begun, true) {
             let mut call = B::from(self.scripts.clone());
             call.add_all(&self.call);
-            host.begin_rehearsal(&call, &self.transaction, self.ranges.as_ref());
+            host.begin_rehearsal(&call, &self.transaction, self.slot_ranges.as_ref());
         }
         let receipts = std::mem::take(&mut self.trial_run.read_results);
         match host.rehearse(receipts, !self.participants.is_empty()) {
-            _ if self.reply_mode == ReplyMode::Rehearsed && host.has_rehearsal_failed() => {
+            _ if self.reply_mode == ReplyMode::TrialRun && host.has_rehearsal_failed() => {
                 self.fall_back_to_log();
             }
             Cue::Ask(bodies) => {
                 // With all slots locked there is no later validation, so each read must be up to date.
-                self.trial_run.allows_stale_reads = self.ranges.is_none();
+                self.trial_run.allows_stale_reads = self.slot_ranges.is_none();
                 self.begin_step(Step::Ask, bodies, pause, host);
             }
             Cue::Validate(bodies) => {
@@ -79,7 +79,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             }
             let mut call = B::from(Step::Ask.on_terms(&self.transaction, &self.params));
             call.add_bytes(&call_of([body]));
-            self.append_range_end(&mut call, slot);
+            self.append_last_slot_arg(&mut call, slot);
             self.in_flight += 1;
             host.read(Micros(0), slot, call);
         }
@@ -91,7 +91,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let is_old = host.now().since(self.trial_run.renewed_at) >= LEASE_RENEWAL_INTERVAL;
         let is_due = |slot: &Slot| is_old || !self.locked_slots.contains(slot);
         let primary = self.transaction.home;
-        match &self.ranges {
+        match &self.slot_ranges {
             Some(ranges) => ranges.firsts().filter(is_due).collect(),
             None if self.participants.is_empty() => Vec::new(),
             None => self.participants.iter().copied().chain([primary]).filter(is_due).collect(),
@@ -129,7 +129,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn commit(&mut self, plan: Plan, pause: Micros, host: &mut impl Host<B>) {
-        self.step = Step::Commit;
+        self.round_step = Step::Commit;
         if self.probe_if_group_down(host) {
             return;
         }
@@ -137,8 +137,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let mut call = B::from(self.step_prefix(Step::Commit));
         let own = plan.parts.first().map_or(&[][..], |(_, body)| body);
         call.add_bytes(&call_of([&bytes_of(&plan.writers)[..], &plan.closing, own]));
-        self.append_range_end(&mut call, self.transaction.home);
-        (self.phase, self.sent_at) = (Phase::Trying, host.now());
+        self.append_last_slot_arg(&mut call, self.transaction.home);
+        (self.phase, self.sent_at) = (Phase::TryingAtPrimary, host.now());
         (self.trial_run.plan, self.in_flight) = (Some(plan), 1);
         host.send(pause, self.transaction.home, call);
     }

@@ -58,7 +58,7 @@ fn a_long_host_suspension_does_not_inflate_the_lease() {
 type TestCoordinator = Coordinator<Vec<u8>, ()>;
 
 /// Returns a two-slot transaction after `count` steps were answered, checking its invariants after each.
-fn after_steps(count: usize) -> TestCoordinator {
+fn coordinator_after_steps(count: usize) -> TestCoordinator {
     let (mut host, [a, b]) = (RecordingHost::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
     let (since, method) = (sunstar_base::WallTime(1), Method::Tried);
     let how = Start { since, method, is_woken: false, is_shared: false };
@@ -81,20 +81,22 @@ fn after_steps(count: usize) -> TestCoordinator {
 #[test]
 fn the_invariants_hold_to_the_end_and_catch_each_breach() {
     type Breach = fn(&mut TestCoordinator);
-    assert!(after_steps(4).is_forgetting() && after_steps(5).has_released());
+    assert!(
+        coordinator_after_steps(4).is_forgetting() && coordinator_after_steps(5).has_released()
+    );
     let breaches: [(usize, Breach, &str); 9] = [
         (2, |it| it.participants.clear(), "would not release"),
-        (1, |it| it.ranges = Some(SlotRanges::new([], Slot::default())), "not the oldest"),
+        (1, |it| it.slot_ranges = Some(SlotRanges::new([], Slot::default())), "not the oldest"),
         (1, |it| it.in_flight = 0, "no step in flight"),
         (2, |it| it.phase = Phase::Backoff(Slot::default()), "has let go"),
         (2, |it| it.in_flight = 2, "beside other steps"),
-        (1, |it| it.phase = Phase::Trying, "without all receipts"),
+        (1, |it| it.phase = Phase::TryingAtPrimary, "without all receipts"),
         (2, |it| it.locked_slots.clear(), "without a lock"),
         (1, |it| it.transaction.fence = NO_FENCE, "without a fence"),
         (1, |it| it.bytes_in_flight = 0, "bytes as sent"),
     ];
     for (count, breach, expected) in breaches {
-        let mut coordinator = after_steps(count);
+        let mut coordinator = coordinator_after_steps(count);
         breach(&mut coordinator);
         let panic = std::panic::catch_unwind(|| coordinator.check_invariants()).unwrap_err();
         let message = panic.downcast_ref::<String>().expect("it names the transaction");

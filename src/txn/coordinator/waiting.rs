@@ -23,7 +23,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         // Most locks are released within a round or two. An immediate retry joins no queue, so it cannot deadlock.
         if host.meets_locks_by_chance()
-            && self.step == Step::Hold
+            && self.round_step == Step::Hold
             && self.conflicts.maybe_retry(self.locked_slots.len())
         {
             self.phase = Phase::AwaitingLocks;
@@ -33,7 +33,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let yields =
             self.conflicts.must_yield || self.locked_slots.is_empty() || self.conflicts.is_overdue;
         // A trial run that holds no locks has nothing to release, so it keeps its progress while it waits.
-        if self.step == Step::Ask && self.participants.is_empty() && self.rounds > 1 {
+        if self.round_step == Step::Ask && self.participants.is_empty() && self.round_count > 1 {
             self.phase = Phase::AwaitingLocks;
             let calls = self.conflicts.join_queues(self.params.ticket, false);
             return self.send_all(calls, host);

@@ -8,7 +8,7 @@ use crate::dating::Validity;
 const SLOT: Slot = Slot::new(0x1234).expect("below the count");
 const TRANSACTION: Transaction =
     Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4, joins: 5 };
-const TERMS: Terms = Terms {
+const STEP_PARAMS: StepParams = StepParams {
     ticket: 6,
     is_woken: true,
     is_shared: true,
@@ -18,11 +18,12 @@ const TERMS: Terms = Terms {
     is_provisional: false,
     validity: Validity { locked_at: 9, expiry: 10, is_dated: true },
 };
-const HEADER: Header = Header { transaction: TRANSACTION, terms: Some(TERMS), is_grouped: false };
+const HEADER: Header =
+    Header { transaction: TRANSACTION, terms: Some(STEP_PARAMS), is_grouped: false };
 const GET: CallArgs<'_> = &[b"GET", b"k"];
 const ENCODED_SEVEN: &[u8] = &7_u64.to_le_bytes();
 const ENCODED_EIGHT: &[u8] = &8_u64.to_le_bytes();
-const LAST: &[u8] = &[0x34, 0x12];
+const ENCODED_LAST_SLOT: &[u8] = &[0x34, 0x12];
 
 fn assert_decodes(head: Vec<u8>, rest: CallArgs<'_>, expected: Envelope<'_>) {
     let call = [head, call_of(rest)].concat();
@@ -30,7 +31,7 @@ fn assert_decodes(head: Vec<u8>, rest: CallArgs<'_>, expected: Envelope<'_>) {
 }
 
 fn prefix(step: Step) -> Vec<u8> {
-    step.on_terms(&TRANSACTION, &TERMS)
+    step.on_terms(&TRANSACTION, &STEP_PARAMS)
 }
 
 #[test]
@@ -44,37 +45,41 @@ fn every_step_round_trips() {
     };
     let commit = |extent| StepCall::Commit {
         header: HEADER,
-        writers: b"w",
-        closing: b"c",
+        written: b"w",
+        commit_calls: b"c",
         body: b"b",
         extent,
     };
     let without_terms = Header { terms: None, ..HEADER };
     let cases: [(Vec<u8>, CallArgs<'_>, StepCall<'_>); 20] = [
         (Step::Local.head(), GET, StepCall::RunIfLocal(GET)),
-        (Step::Peek.head(), GET, StepCall::Peek(GET)),
+        (Step::Peek.head(), GET, StepCall::Read(GET)),
         (Step::Stamp.head(), GET, StepCall::Version(GET)),
         (Step::Age.head(), GET, StepCall::ReadAge(GET)),
         (
             Step::Past.head(),
             &[b"", b"GET", b"k"],
-            StepCall::ReadAfter { awaited: Some(b""), call: GET },
+            StepCall::ReadAfter { awaited_locks: Some(b""), call: GET },
         ),
         (Step::Within.of_claim(7), GET, StepCall::UnderLock { nonce: Some(7), call: GET }),
         (Step::Release.of_claim(7), &[], StepCall::UnlockPipeline(7)),
         (Step::Claim.of_claim(7), &[b"keys"], StepCall::LockPipeline(7, b"keys")),
         (Step::Try.of(&TRANSACTION), &[b"r", b"GET", b"k"], attempt(without_terms, false)),
         (prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
-        (prefix(Step::Hold), &[b"r"], StepCall::Stage(HEADER, b"r", Extent::Slot)),
-        (prefix(Step::Hold), &[b"r", LAST], StepCall::Stage(HEADER, b"r", Extent::Range(SLOT))),
-        (prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", Extent::Slot)),
+        (prefix(Step::Hold), &[b"r"], StepCall::Stage(HEADER, b"r", SlotExtent::Slot)),
+        (
+            prefix(Step::Hold),
+            &[b"r", ENCODED_LAST_SLOT],
+            StepCall::Stage(HEADER, b"r", SlotExtent::Range(SLOT)),
+        ),
+        (prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", SlotExtent::Slot)),
         (
             prefix(Step::Prepare),
-            &[b"b", LAST],
-            StepCall::Prepare(HEADER, b"b", Extent::Range(SLOT)),
+            &[b"b", ENCODED_LAST_SLOT],
+            StepCall::Prepare(HEADER, b"b", SlotExtent::Range(SLOT)),
         ),
-        (prefix(Step::Commit), &[b"w", b"c", b"b"], commit(Extent::Slot)),
-        (prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(Extent::Malformed)),
+        (prefix(Step::Commit), &[b"w", b"c", b"b"], commit(SlotExtent::Slot)),
+        (prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(SlotExtent::Malformed)),
         (Step::Run.of(&TRANSACTION), &[], StepCall::Apply(TRANSACTION)),
         (Step::Drop.of(&TRANSACTION), &[], StepCall::Abort(TRANSACTION)),
         (Step::Resolve.of(&TRANSACTION), &[], StepCall::Resolve(TRANSACTION)),
@@ -88,29 +93,29 @@ fn every_step_round_trips() {
 
 #[test]
 fn every_lock_table_call_round_trips() {
-    let cases: [(Verb, CallArgs<'_>, LockCall<'_>); 7] = [
-        (Verb::Queue, &[ENCODED_SEVEN, b"keys"], LockCall::QueueCommands(7, b"keys")),
-        (Verb::QueueForLock, &[ENCODED_SEVEN, b"keys"], LockCall::QueueForLock(7, b"keys")),
-        (Verb::LeaveQueue, &[ENCODED_SEVEN], LockCall::LeaveQueue(7)),
+    let cases: [(LockOp, CallArgs<'_>, LockCall<'_>); 7] = [
+        (LockOp::Enqueue, &[ENCODED_SEVEN, b"keys"], LockCall::QueueCommands(7, b"keys")),
+        (LockOp::QueueForLock, &[ENCODED_SEVEN, b"keys"], LockCall::QueueForLock(7, b"keys")),
+        (LockOp::LeaveQueue, &[ENCODED_SEVEN], LockCall::LeaveQueue(7)),
         (
-            Verb::Lock,
+            LockOp::Lock,
             &[ENCODED_SEVEN, ENCODED_EIGHT, b"k", b"r"],
             LockCall::Acquire { nonce: 7, ticket: 8, keys: b"k", repeated_keys: b"r" },
         ),
         (
-            Verb::Watch,
+            LockOp::Watch,
             &[b"id", ENCODED_SEVEN, ENCODED_EIGHT, b"GET", b"k"],
             LockCall::Watch { id: b"id", start: 7, left_ms: 8, command: GET },
         ),
         (
-            Verb::Watch,
+            LockOp::Watch,
             &[b"id", b"", ENCODED_EIGHT, b"ONCE", b"t", b"1"],
             LockCall::WatchOnce { id: b"id", remaining_ms: 8, token: b"t", sequence: b"1" },
         ),
-        (Verb::Unwatch, &[b"id"], LockCall::Unwatch(b"id")),
+        (LockOp::Unwatch, &[b"id"], LockCall::Unwatch(b"id")),
     ];
     for (verb, args, call) in cases {
-        assert_decodes(verb.call(args), &[], Envelope::Locks(call));
+        assert_decodes(verb.encode(args), &[], Envelope::Locks(call));
     }
 }
 
@@ -124,11 +129,11 @@ fn logged_bytes_keep_their_meaning() {
     assert_decodes(
         hold.to_vec(),
         &[b"r"],
-        Envelope::Step(StepCall::Stage(HEADER, b"r", Extent::Slot)),
+        Envelope::Step(StepCall::Stage(HEADER, b"r", SlotExtent::Slot)),
     );
 
     let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
-    assert_eq!(Verb::LeaveQueue.call(&[ENCODED_SEVEN]), leave);
+    assert_eq!(LockOp::LeaveQueue.encode(&[ENCODED_SEVEN]), leave);
     assert_decodes(leave.to_vec(), &[], Envelope::Locks(LockCall::LeaveQueue(7)));
 
     assert_decodes(b"\x04\0\0\0RUNS\x01\0\0\0f".to_vec(), GET, Envelope::WholeKeyspace(b"f", GET));
@@ -140,7 +145,11 @@ fn logged_bytes_keep_their_meaning() {
         assert_eq!(Step::named(name.as_bytes()).map(|step| step as usize), Some(number), "{name}");
     }
     for (number, name) in "QUEUE AWAIT LEAVE TAKE WATCH UNWATCH".split(' ').enumerate() {
-        assert_eq!(Verb::parse(name.as_bytes()).map(|verb| verb as usize), Some(number), "{name}");
+        assert_eq!(
+            LockOp::parse(name.as_bytes()).map(|verb| verb as usize),
+            Some(number),
+            "{name}"
+        );
     }
 }
 
@@ -151,7 +160,7 @@ fn a_malformed_call_is_no_ordinary_command() {
         (Step::Within, Step::Within.of_claim(7), &[]),
         (Step::Release, Step::Release.head(), &[b"short"]),
         (Step::Try, prefix(Step::Try), &[b"r"]),
-        (Step::Hold, prefix(Step::Hold), &[b"r", LAST, b"more"]),
+        (Step::Hold, prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT, b"more"]),
         (Step::Ask, Step::Ask.head(), &[b"short", b"b"]),
         (Step::Run, Step::Run.of(&TRANSACTION), &[b"more"]),
     ];
@@ -160,14 +169,14 @@ fn a_malformed_call_is_no_ordinary_command() {
     }
     assert_decodes(Vec::new(), &[CROSS], Envelope::Step(StepCall::Malformed(None)));
     assert_decodes(Vec::new(), &[LOCKS, b"STEAL"], Envelope::Locks(LockCall::Malformed(None)));
-    let malformed = Envelope::Locks(LockCall::Malformed(Some(Verb::LeaveQueue)));
-    assert_decodes(Verb::LeaveQueue.call(&[b"short"]), &[], malformed);
+    let malformed = Envelope::Locks(LockCall::Malformed(Some(LockOp::LeaveQueue)));
+    assert_decodes(LockOp::LeaveQueue.encode(&[b"short"]), &[], malformed);
 
-    assert_decodes(call_of(["SERVE", "id"]), GET, Envelope::Serve(b"id", GET));
-    assert_decodes(call_of(["SOURCES", "list"]), GET, Envelope::Sources(b"list", GET));
-    assert_decodes(call_of(["UNTOUCHED"]), GET, Envelope::Untouched(GET));
-    assert_decodes(call_of(["ONCE", "k", "token", "1"]), GET, Envelope::Once(GET));
-    let block = Envelope::Block { step: b"START", id: b"id", call: GET };
+    assert_decodes(call_of(["SERVE", "id"]), GET, Envelope::ServeWaiters(b"id", GET));
+    assert_decodes(call_of(["SOURCES", "list"]), GET, Envelope::ScriptSources(b"list", GET));
+    assert_decodes(call_of(["UNTOUCHED"]), GET, Envelope::NoTouch(GET));
+    assert_decodes(call_of(["ONCE", "k", "token", "1"]), GET, Envelope::AtMostOnce(GET));
+    let block = Envelope::BlockingWait { step: b"START", id: b"id", call: GET };
     assert_decodes(call_of(["BLOCK", "START", "id"]), GET, block);
 
     let ordinary: [CallArgs<'_>; 4] =
@@ -177,14 +186,16 @@ fn a_malformed_call_is_no_ordinary_command() {
 
 #[test]
 fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
-    let (grouped, header) =
-        (|step: Step| step.grouped(&TRANSACTION, &TERMS), Header { is_grouped: true, ..HEADER });
+    let (grouped, header) = (
+        |step: Step| step.grouped(&TRANSACTION, &STEP_PARAMS),
+        Header { is_grouped: true, ..HEADER },
+    );
     let attempt =
         StepCall::Try { header, locks_primary: true, votes: b"r", delegates: b"k", call: GET };
     let cases: [(Step, CallArgs<'_>, StepCall<'_>); 5] = [
         (Step::TryHolding, &[b"r", b"k", b"GET", b"k"], attempt),
-        (Step::Hold, &[b"r"], StepCall::Stage(header, b"r", Extent::Slot)),
-        (Step::Hold, &[b"r", LAST], StepCall::Malformed(None)),
+        (Step::Hold, &[b"r"], StepCall::Stage(header, b"r", SlotExtent::Slot)),
+        (Step::Hold, &[b"r", ENCODED_LAST_SLOT], StepCall::Malformed(None)),
         (Step::Ask, &[b"b"], StepCall::Malformed(None)),
         (Step::Run, &[], StepCall::Malformed(None)),
     ];
@@ -204,7 +215,7 @@ fn encoded_calls_are_told_apart_without_splitting_them() {
     let local = [&Step::Local.head()[..], &get].concat();
     assert_eq!([strip_local_prefix(&local), strip_local_prefix(&aged)], [Some(&get[..]), None]);
 
-    let provisional = Terms { is_provisional: true, ..TERMS };
+    let provisional = StepParams { is_provisional: true, ..STEP_PARAMS };
     assert!(is_provisional_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
     let others = [prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];
     assert!(!others.iter().any(|call| is_provisional_read(call)));

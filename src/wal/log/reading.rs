@@ -9,13 +9,13 @@ use crate::stretch::ReadSpan;
 impl Log {
     /// The first entry of `group` that can be read back, if any can.
     pub fn first_stored_index(&self, group: GroupId) -> Option<Index> {
-        self.ledger.first_stored_index(group)
+        self.index.first_stored_index(group)
     }
 
     /// Returns roughly how many log bytes, including other groups' records, must be read to send the entries of `group`
     /// from `from` on. Returns `None` if those entries are no longer stored.
     pub fn bytes_from_entry(&self, group: GroupId, from: Index) -> Option<u64> {
-        self.ledger.bytes_from_entry(group, from)
+        self.index.bytes_from_entry(group, from)
     }
 
     /// Returns the span to read for the durable entries of `group` from `from` on: about `bytes_max` at most, but at
@@ -27,10 +27,11 @@ impl Log {
         from: Index,
         bytes_max: usize,
     ) -> Option<ReadSpan> {
-        let stretch = self.ledger.locate(group, from, self.window.durable_upto(), bytes_max)?;
+        let stretch =
+            self.index.locate_entries(group, from, self.window.durable_upto(), bytes_max)?;
         let (last, durable) = (stretch.last_batch(), self.window.durable_upto());
         assert!(last <= durable, "reads batch {last}, durable up to {durable}");
-        self.ledger.adjust_read_count(stretch.segment, 1);
+        self.index.adjust_read_count(stretch.segment, 1);
         Some(stretch)
     }
 
@@ -42,20 +43,20 @@ impl Log {
         bytes_max: usize,
     ) -> Option<ReadSpan> {
         let stretch =
-            self.ledger.locate_for_groups(wanted, self.window.durable_upto(), bytes_max)?;
-        self.ledger.adjust_read_count(stretch.segment, 1);
+            self.index.locate_for_groups(wanted, self.window.durable_upto(), bytes_max)?;
+        self.index.adjust_read_count(stretch.segment, 1);
         Some(stretch)
     }
 
     /// Keeps each group's entries from the given index on readable, even if trimmed, until the next call.
     pub fn retain_entries(&mut self, needs: impl Iterator<Item = (GroupId, Index)>) {
-        self.ledger.retain_entries(needs, self.window.last_issued().next());
+        self.index.retain_entries(needs, self.window.last_issued().next());
         self.release_segments();
     }
 
     /// Returns how many segments `retain_entries` keeps in use.
     pub fn retained_segments(&self) -> usize {
-        self.ledger.retained_segments()
+        self.index.retained_segments()
     }
 
     /// Returns a span of entries, from batch `from` on, to rewrite ([`Self::stage_copy`]) so that the oldest segment is
@@ -63,20 +64,20 @@ impl Log {
     /// until [`Self::end_read`].
     pub fn begin_rewrite(&mut self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
         let oldest = self.oldest_segment()?;
-        let stretch = self.ledger.locate_pinning(from, bytes_max)?;
+        let stretch = self.index.locate_pinning(from, bytes_max)?;
         // Even the oldest segment may still have writes in flight, because writes to two segments can overlap.
         if stretch.last_batch() > self.window.durable_upto() {
             return None;
         }
         // `end_read` unpins the span's segment, so that must be the one pinned here.
         assert_eq!(stretch.segment, oldest, "a rewrite reads another segment than it holds");
-        self.ledger.adjust_read_count(oldest, 1);
+        self.index.adjust_read_count(oldest, 1);
         Some(stretch)
     }
 
     /// Unpins the segment of a finished read, whether or not the read succeeded.
     pub fn end_read(&mut self, stretch: &ReadSpan) {
-        self.ledger.adjust_read_count(stretch.segment, -1);
+        self.index.adjust_read_count(stretch.segment, -1);
         self.release_segments();
     }
 }

@@ -7,7 +7,7 @@ use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Index, NodeId, Term,
 
 use super::{ALIGNMENT, SnapshotError};
 use crate::LogOwner;
-use crate::field::{put, u16_at, u32_at, u64_at};
+use crate::field::{put_at, u16_at, u32_at, u64_at};
 
 /// A snapshot's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct SnapshotHeader {
     /// The voters as of the snapshot.
     pub voters: Vec<NodeId>,
     /// The old voters during joint consensus; otherwise empty.
-    pub outgoing: Vec<NodeId>,
+    pub old_voters: Vec<NodeId>,
     /// The learners as of the snapshot.
     pub learners: Vec<NodeId>,
     /// The future voters while they catch up; otherwise empty.
@@ -43,33 +43,33 @@ pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
         "a cut of {} bytes",
         header.merge_position.len()
     );
-    let members = [&header.voters, &header.outgoing, &header.learners, &header.voters_next];
+    let members = [&header.voters, &header.old_voters, &header.learners, &header.voters_next];
     let count: usize = members.iter().map(|list| list.len()).sum();
     let mut bytes = vec![0; HEADER_BYTES + (count + 2 * header.incarnations.len()) * ALIGNMENT];
-    put(&mut bytes, AT_MAGIC, MAGIC);
+    put_at(&mut bytes, AT_MAGIC, MAGIC);
     let version = if header.merge_position.is_empty() { VERSION } else { VERSION_MULTI_LANE };
-    put(&mut bytes, AT_VERSION, &version.to_le_bytes());
-    put(&mut bytes, AT_CLUSTER, &header.identity.cluster.0.to_le_bytes());
-    put(&mut bytes, AT_NODE, &header.identity.node.0.to_le_bytes());
-    put(&mut bytes, AT_INCARNATION, &header.identity.incarnation.0.to_le_bytes());
-    put(&mut bytes, AT_INDEX, &header.index.0.to_le_bytes());
-    put(&mut bytes, AT_TERM, &header.term.0.to_le_bytes());
-    put(&mut bytes, AT_TIMESTAMP, &header.timestamp.0.to_le_bytes());
-    put(&mut bytes, AT_GROUP, &header.group.0.to_le_bytes());
-    put(&mut bytes, AT_CORE, &header.identity.core.0.to_le_bytes());
+    put_at(&mut bytes, AT_VERSION, &version.to_le_bytes());
+    put_at(&mut bytes, AT_CLUSTER, &header.identity.cluster.0.to_le_bytes());
+    put_at(&mut bytes, AT_NODE, &header.identity.node.0.to_le_bytes());
+    put_at(&mut bytes, AT_INCARNATION, &header.identity.incarnation.0.to_le_bytes());
+    put_at(&mut bytes, AT_INDEX, &header.index.0.to_le_bytes());
+    put_at(&mut bytes, AT_TERM, &header.term.0.to_le_bytes());
+    put_at(&mut bytes, AT_TIMESTAMP, &header.timestamp.0.to_le_bytes());
+    put_at(&mut bytes, AT_GROUP, &header.group.0.to_le_bytes());
+    put_at(&mut bytes, AT_CORE, &header.identity.core.0.to_le_bytes());
     for (list, at) in members.iter().zip(AT_MEMBER_COUNTS) {
         let count = u16::try_from(list.len()).expect("a group has few members");
-        put(&mut bytes, at, &count.to_le_bytes());
+        put_at(&mut bytes, at, &count.to_le_bytes());
     }
     for (position, node) in members.into_iter().flatten().enumerate() {
-        put(&mut bytes, HEADER_BYTES + position * ALIGNMENT, &node.0.to_le_bytes());
+        put_at(&mut bytes, HEADER_BYTES + position * ALIGNMENT, &node.0.to_le_bytes());
     }
     let known = u16::try_from(header.incarnations.len()).expect("a group has few members");
-    put(&mut bytes, AT_INCARNATIONS, &known.to_le_bytes());
+    put_at(&mut bytes, AT_INCARNATIONS, &known.to_le_bytes());
     for (position, (node, incarnation)) in header.incarnations.iter().enumerate() {
         let at = HEADER_BYTES + (count + 2 * position) * ALIGNMENT;
-        put(&mut bytes, at, &node.0.to_le_bytes());
-        put(&mut bytes, at + ALIGNMENT, &incarnation.0.to_le_bytes());
+        put_at(&mut bytes, at, &node.0.to_le_bytes());
+        put_at(&mut bytes, at + ALIGNMENT, &incarnation.0.to_le_bytes());
     }
     if !header.merge_position.is_empty() {
         bytes.extend_from_slice(&(header.merge_position.len() as u64).to_le_bytes());
@@ -77,7 +77,7 @@ pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
         bytes.resize(bytes.len().next_multiple_of(ALIGNMENT), 0);
     }
     let crc = crc32c(&bytes[CRC_INPUT_START..]);
-    put(&mut bytes, AT_CRC, &crc.to_le_bytes());
+    put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
     debug_assert_eq!(decode_header(&bytes), Ok((header.clone(), bytes.len())));
     bytes
 }
@@ -105,7 +105,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
     }
     let mut nodes =
         header[HEADER_BYTES..nodes_end].chunks_exact(ALIGNMENT).map(|node| NodeId(u64_at(node, 0)));
-    let [voters, outgoing, learners, voters_next] =
+    let [voters, old_voters, learners, voters_next] =
         counts.map(|count| nodes.by_ref().take(count).collect());
     let pairs = header[HEADER_BYTES + members * ALIGNMENT..nodes_end].chunks_exact(2 * ALIGNMENT);
     let incarnations =
@@ -122,7 +122,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
         term: Term(u64_at(header, AT_TERM)),
         timestamp: WallTime(u64_at(header, AT_TIMESTAMP)),
         voters,
-        outgoing,
+        old_voters,
         learners,
         voters_next,
         incarnations,
@@ -151,7 +151,7 @@ const POSITION_BYTES_MAX: usize = 16 << 20;
 const AT_MAGIC: usize = 0;
 const AT_VERSION: usize = 8;
 pub(super) const AT_CRC: usize = 12;
-/// The checksum covers everything after itself, the members included.
+/// The offset of the first checksummed byte. The checksum covers the rest of the header and the member lists.
 pub(super) const CRC_INPUT_START: usize = 16;
 const AT_CLUSTER: usize = 16;
 const AT_NODE: usize = 24;

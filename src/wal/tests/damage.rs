@@ -3,7 +3,7 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{Index, NodeId, Term};
 
-use super::scenario::{G1, G2, TestLog, entry, indices};
+use super::scenario::{G1, G2, TestLog, indices, make_entry};
 use crate::batch::{self, Batch, BatchHeader};
 use crate::{
     BLOCK, BatchNumber, Damage, HardStateRecord, LogError, LogView, LossRecord, RecoveredGroup,
@@ -13,32 +13,32 @@ use crate::{
 #[test]
 fn a_closing_batch_distinguishes_damage_from_a_torn_write() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"one");
+    bench.append(G1, 1, b"one");
     let segment = SegmentId(0);
     let offset = 3 * BLOCK;
-    let last_batch = bench.write(G1, 2, b"two");
+    let last_batch = bench.append(G1, 2, b"two");
     let payload_at = offset + 64 + 40;
-    assert_eq!(&bench.file(segment)[payload_at..payload_at + 3], b"two");
+    assert_eq!(&bench.segment_file(segment)[payload_at..payload_at + 3], b"two");
 
     assert!(bench.log.needs_closing_batch());
-    bench.file(segment)[payload_at] ^= 1;
+    bench.segment_file(segment)[payload_at] ^= 1;
     let recovered = bench.recover();
     assert_eq!(indices(&recovered.groups[&G1]), [1]);
     assert!(recovered.has_unknown_loss, "one byte is wrong: the write was finished");
     for at in 0..40 {
-        bench.file(segment)[offset + at] ^= 0x5A;
+        bench.segment_file(segment)[offset + at] ^= 0x5A;
     }
     let recovered = bench.recover();
     assert_eq!((indices(&recovered.groups[&G1]), recovered.has_unknown_loss), (vec![1], false));
     for at in 0..40 {
-        bench.file(segment)[offset + at] ^= 0x5A;
+        bench.segment_file(segment)[offset + at] ^= 0x5A;
     }
-    bench.file(segment)[payload_at] ^= 1;
+    bench.segment_file(segment)[payload_at] ^= 1;
 
     bench.seal_idle();
     assert!(!bench.log.needs_closing_batch());
     assert_eq!(bench.log.seal_closing_batch(&mut bench.writes), None);
-    bench.file(segment)[payload_at] ^= 1;
+    bench.segment_file(segment)[payload_at] ^= 1;
     let entries = Some(vec![(G1, Index(2))]);
     let offset = offset as u64;
     let damage = Damage { segment, offset, first_batch: last_batch, last_batch, entries };
@@ -71,7 +71,7 @@ fn a_damaged_final_preamble_is_not_a_torn_write() {
         }
         bench.perform_writes();
         let newest = bench.log.head_segment().expect("just begun");
-        bench.file(newest)[at] ^= 1;
+        bench.segment_file(newest)[at] ^= 1;
         let recovered = bench.recover();
         assert!(recovered.has_unknown_loss, "byte {at}: {:?}", recovered.damage);
         let [damage] = &recovered.damage[..] else { panic!("{:?}", recovered.damage) };
@@ -84,15 +84,15 @@ fn a_damaged_log_is_repaired_by_appending() {
     let mut bench = TestLog::new(16);
     let state = HardStateRecord { term: Term(4), vote: Some(NodeId(3)) };
     bench.log.stage_hard_state(G2, state);
-    bench.write(G1, 1, b"one");
-    bench.write(G2, 1, b"other");
-    let lost = bench.write(G1, 2, b"two");
-    bench.write(G1, 3, b"three");
-    bench.write(G2, 2, b"another");
+    bench.append(G1, 1, b"one");
+    bench.append(G2, 1, b"other");
+    let lost = bench.append(G1, 2, b"two");
+    bench.append(G1, 3, b"three");
+    bench.append(G2, 2, b"another");
     bench.seal_idle();
     // Damage the header, so that the batch's contents are unknown.
     let block = usize::try_from(lost.0).unwrap() * BLOCK;
-    bench.file(SegmentId(0))[block + 20] ^= 1;
+    bench.segment_file(SegmentId(0))[block + 20] ^= 1;
     let found = bench.restart();
     let kept = |group: &RecoveredGroup| (indices(group), group.loss_kind());
     assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::VOTES)));
@@ -102,13 +102,13 @@ fn a_damaged_log_is_repaired_by_appending() {
         let record = LossRecord { kind: LossRecord::VOTES, resume_after: Index(1) };
         bench.log.stage_data_loss(group, record);
     }
-    bench.write(G1, 2, b"two");
+    bench.append(G1, 2, b"two");
     let found = bench.restart();
     assert_eq!(kept(&found[&G1]), (vec![1, 2], Some(LossRecord::VOTES)));
     assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::VOTES)));
-    bench.write(G2, 2, b"another");
+    bench.append(G2, 2, b"another");
     bench.log.stage_loss_repaired(G1);
-    bench.write(G1, 3, b"three");
+    bench.append(G1, 3, b"three");
     let found = bench.restart();
     assert_eq!(kept(&found[&G1]), (vec![1, 2, 3], None));
     assert_eq!(kept(&found[&G2]), (vec![1, 2], Some(LossRecord::VOTES)));
@@ -123,24 +123,24 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
         let mut index = 0;
         let second_begins = bench.fill_segments(&mut index, 2);
         let third_begins = bench.fill_segments(&mut index, 3);
-        bench.file(SegmentId(1))[BLOCK + at] ^= 1;
+        bench.segment_file(SegmentId(1))[BLOCK + at] ^= 1;
         let found = bench.restart();
         let last = found[&G1].entries.last().map_or(Index::ZERO, |entry| entry.index);
         assert!(last < second_begins && found[&G1].loss_kind().is_some());
         let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: last };
         bench.log.stage_data_loss(G1, doubt);
         for index in last.0 + 1..=third_begins.0 + 20 {
-            bench.write(G1, index, &[1; 3000]);
+            bench.append(G1, index, &[1; 3000]);
         }
         bench.log.stage_loss_repaired(G1);
         bench.log.trim(G1, last);
-        bench.write(G2, 1, b"");
+        bench.append(G2, 1, b"");
         bench.seal_idle();
         let found = bench.restart();
         assert_eq!(found[&G1].loss_kind(), None);
         bench.log.trim(G1, Index(third_begins.0 + 20));
         for index in 2..40 {
-            bench.write(G2, index, &[1; 3000]);
+            bench.append(G2, index, &[1; 3000]);
             bench.log.trim(G2, Index(index));
         }
         assert!(bench.log.live_segments() < 4, "{}", bench.log.live_segments());
@@ -153,26 +153,26 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
 #[test]
 fn a_data_loss_record_does_not_cover_later_damage() {
     let mut bench = TestLog::new(32);
-    let mut batches: Vec<_> = (1..=3).map(|index| bench.write(G1, index, b"first")).collect();
+    let mut batches: Vec<_> = (1..=3).map(|index| bench.append(G1, index, b"first")).collect();
     bench.seal_idle();
     let header_of = |batch: BatchNumber| usize::try_from(batch.0).expect("small") * BLOCK + 20;
-    bench.file(SegmentId(0))[header_of(batches[2])] ^= 1;
+    bench.segment_file(SegmentId(0))[header_of(batches[2])] ^= 1;
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
     let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(2) };
     bench.log.stage_data_loss(G1, doubt);
-    batches.push(bench.write(G1, 3, b"again"));
+    batches.push(bench.append(G1, 3, b"again"));
     bench.log.stage_loss_repaired(G1);
-    bench.write(G1, 4, b"next");
+    bench.append(G1, 4, b"next");
     bench.seal_idle();
     let kept = |group: &RecoveredGroup| (indices(group), group.loss_kind());
     assert_eq!(kept(&bench.recover().groups[&G1]), (vec![1, 2, 3, 4], None));
 
-    bench.file(SegmentId(0))[header_of(batches[1])] ^= 1;
+    bench.segment_file(SegmentId(0))[header_of(batches[1])] ^= 1;
     let found = bench.restart();
     assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::VOTES)), "its entry 2 was there then");
     let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(1) };
     bench.log.stage_data_loss(G1, doubt);
-    bench.write(G1, 2, b"again");
+    bench.append(G1, 2, b"again");
     assert_eq!(kept(&bench.recover().groups[&G1]), (vec![1, 2], Some(LossRecord::VOTES)));
 }
 
@@ -182,25 +182,25 @@ fn a_data_loss_record_does_not_cover_later_damage() {
 fn a_lost_reset_is_restored_from_the_next_preamble() {
     let mut bench = TestLog::new(16);
     for index in 1..=3 {
-        bench.write(G2, index, b"dropped");
+        bench.append(G2, index, b"dropped");
     }
     let mark = SnapshotMark { index: Index(70), term: Term(1) };
     bench.log.stage_reset(G2, mark);
-    let restart = bench.write(G2, 71, b"lost");
+    let restart = bench.append(G2, 71, b"lost");
     bench.fill_segments(&mut 0, 2);
     bench.seal_idle();
     // Damage the header, so that the batch's contents are unknown.
     let block = usize::try_from(restart.0).expect("small") * BLOCK;
-    bench.file(SegmentId(0))[block + 20] ^= 1;
+    bench.segment_file(SegmentId(0))[block + 20] ^= 1;
     let kept = |group: &RecoveredGroup| (group.last_reset, indices(group), group.loss_kind());
     let found = bench.restart();
     assert_eq!(kept(&found[&G2]), (Some(mark), vec![], Some(LossRecord::VOTES)));
 
     let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(70) };
     bench.log.stage_data_loss(G2, doubt);
-    bench.write(G2, 71, b"again");
+    bench.append(G2, 71, b"again");
     bench.log.stage_loss_repaired(G2);
-    bench.write(G2, 72, b"next");
+    bench.append(G2, 72, b"next");
     bench.seal_idle();
     assert_eq!(kept(&bench.recover().groups[&G2]), (Some(mark), vec![71, 72], None));
 }
@@ -209,15 +209,15 @@ fn a_lost_reset_is_restored_from_the_next_preamble() {
 #[test]
 fn a_returned_group_is_active_even_if_its_reset_is_lost() {
     let mut bench = TestLog::new(16);
-    bench.write(G2, 1, b"of its first life");
+    bench.append(G2, 1, b"of its first life");
     bench.log.stage_retirement(G2);
-    bench.write(G1, 1, b"");
+    bench.append(G1, 1, b"");
     bench.log.stage_reset(G2, SnapshotMark::default());
-    let back = bench.write(G2, 1, b"lost");
+    let back = bench.append(G2, 1, b"lost");
     bench.fill_segments(&mut 1, 2);
     bench.seal_idle();
     let block = usize::try_from(back.0).expect("small") * BLOCK;
-    bench.file(SegmentId(0))[block + 20] ^= 1;
+    bench.segment_file(SegmentId(0))[block + 20] ^= 1;
     let group = &bench.recover().groups[&G2];
     let kept = (group.retired, group.last_reset, indices(group), group.loss_kind());
     assert_eq!(kept, (false, Some(SnapshotMark::default()), vec![], Some(LossRecord::VOTES)));
@@ -230,12 +230,12 @@ fn a_repair_survives_the_release_of_a_damaged_segment() {
     let mut written = Vec::new();
     while bench.log.live_segments() < 4 {
         let index = written.len() as u64 + 1;
-        written.push(bench.write(G1, index, &[1; 3000]));
+        written.push(bench.append(G1, index, &[1; 3000]));
     }
     bench.seal_idle();
     let segments: Vec<SegmentId> = bench.disk.files.keys().copied().collect();
     for &segment in &segments[..2] {
-        bench.file(segment)[5 * BLOCK + 20] ^= 1;
+        bench.segment_file(segment)[5 * BLOCK + 20] ^= 1;
     }
     let found = bench.restart();
     let last = found[&G1].entries.last().map_or(Index::ZERO, |entry| entry.index);
@@ -243,15 +243,15 @@ fn a_repair_survives_the_release_of_a_damaged_segment() {
     let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: last };
     bench.log.stage_data_loss(G1, doubt);
     for index in last.0 + 1..last.0 + 30 {
-        bench.write(G1, index, b"again");
+        bench.append(G1, index, b"again");
     }
     bench.log.stage_loss_repaired(G1);
-    bench.write(G1, last.0 + 30, b"certain");
+    bench.append(G1, last.0 + 30, b"certain");
     bench.seal_idle();
     assert_eq!(bench.recover().damage.len(), 2);
     assert_eq!(bench.recover().groups[&G1].loss_kind(), None);
     bench.log.trim(G1, last);
-    bench.write(G1, last.0 + 31, b"tells");
+    bench.append(G1, last.0 + 31, b"tells");
     bench.seal_idle();
     let recovered = bench.recover();
     assert_eq!(recovered.groups[&G1].loss_kind(), None, "{:?}", recovered.damage);
@@ -261,20 +261,20 @@ fn a_repair_survives_the_release_of_a_damaged_segment() {
 #[test]
 fn a_discarded_damaged_batch_is_not_revived() {
     let mut bench = TestLog::new(16);
-    let early = bench.write(G1, 1, b"early");
-    bench.write(G1, 2, b"kept");
-    let given_up = bench.write(G1, 3, b"last");
+    let early = bench.append(G1, 1, b"early");
+    bench.append(G1, 2, b"kept");
+    let given_up = bench.append(G1, 3, b"last");
     let block = |batch: BatchNumber| usize::try_from(batch.0).expect("small") * BLOCK;
-    bench.file(SegmentId(0))[block(given_up) + 64 + 40] ^= 1;
+    bench.segment_file(SegmentId(0))[block(given_up) + 64 + 40] ^= 1;
     let found = bench.restart();
     assert_eq!(indices(&found[&G1]), [1, 2]);
     let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(2) };
     bench.log.stage_data_loss(G1, doubt);
-    bench.write(G1, 3, b"again");
-    bench.write(G1, 4, b"next");
+    bench.append(G1, 3, b"again");
+    bench.append(G1, 4, b"next");
     bench.seal_idle();
 
-    bench.file(SegmentId(0))[block(early) + 20] ^= 1;
+    bench.segment_file(SegmentId(0))[block(early) + 20] ^= 1;
     let recovered = bench.recover();
     let lost: Vec<_> = recovered.damage.iter().map(|it| (it.first_batch, it.last_batch)).collect();
     assert_eq!(lost, [(early, early)]);
@@ -288,7 +288,7 @@ fn a_data_loss_record_outlives_its_segment() {
     let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(0) };
     bench.log.stage_data_loss(G1, doubt);
     for index in 1..60 {
-        bench.write(G2, index, &[1; 3000]);
+        bench.append(G2, index, &[1; 3000]);
         bench.log.trim(G2, Index(index));
     }
     assert_eq!(bench.restart()[&G1].loss_kind(), Some(LossRecord::VOTES));
@@ -299,7 +299,7 @@ fn every_damaged_byte_is_detected_or_harmless() {
     let mut bench = TestLog::new(8);
     bench.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(1)) });
     for index in 1..8 {
-        bench.write(G1, index, &[3; 700]);
+        bench.append(G1, index, &[3; 700]);
     }
     bench.seal_idle();
     assert!(bench.log.live_segments() > 1);
@@ -307,13 +307,14 @@ fn every_damaged_byte_is_detected_or_harmless() {
     let segments: Vec<_> = bench.disk.files.keys().copied().collect();
     let (mut found, mut repaired, mut harmless) = (0, 0, 0);
     for segment in segments {
-        for position in 0..bench.file(segment).len() {
+        for position in 0..bench.segment_file(segment).len() {
             let block = position - position % BLOCK;
-            let blank = bench.file(segment)[block..block + BLOCK].iter().all(|&byte| byte == 0);
+            let blank =
+                bench.segment_file(segment)[block..block + BLOCK].iter().all(|&byte| byte == 0);
             if blank && position % BLOCK > 0 {
                 continue;
             }
-            bench.file(segment)[position] ^= 0x40;
+            bench.segment_file(segment)[position] ^= 0x40;
             match bench.disk.recover(&bench.config) {
                 Err(_) => found += 1,
                 Ok(recovered) if !recovered.damage.is_empty() => {
@@ -327,10 +328,10 @@ fn every_damaged_byte_is_detected_or_harmless() {
                     harmless += 1;
                 }
             }
-            bench.file(segment)[position] ^= 0x40;
+            bench.segment_file(segment)[position] ^= 0x40;
         }
     }
-    // Damage must be detected in all written bytes, except for padding and the closing batch.
+    // Damage must be detected in all written bytes, except for padding and the final empty batch.
     println!("{found} refused, {repaired} to be repaired, {harmless} harmless");
     assert!(found + repaired > 7 * 800 && repaired > 5 * 800, "{found}, {repaired}");
 }
@@ -340,15 +341,15 @@ fn with_damaged_copies(bench: &mut TestLog, copies: BatchNumber) -> RecoveredGro
     let segments: Vec<SegmentId> = bench.disk.files.keys().copied().collect();
     let mut view = LogView::default();
     for segment in segments {
-        view.push(SegmentView::parse(segment, bench.file(segment)));
+        view.push(SegmentView::parse(segment, bench.segment_file(segment)));
     }
     let (segment, batch) =
         view.batches().find(|(_, batch)| batch.number == copies).expect("it was written");
     let table = 64 + 40 * batch.records.len();
     let payload = usize::try_from(batch.offset).expect("small") + table;
-    bench.file(segment)[payload] ^= 1;
+    bench.segment_file(segment)[payload] ^= 1;
     let recovered = bench.recover();
-    bench.file(segment)[payload] ^= 1;
+    bench.segment_file(segment)[payload] ^= 1;
     assert_eq!(recovered.damage.len(), 1);
     recovered.groups[&G2].clone()
 }
@@ -362,7 +363,7 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     }
     let mut index = 0;
     let copies = |bench: &mut TestLog| {
-        (1..=3).for_each(|index| bench.log.stage_copy(G2, entry(index, b"kept")));
+        (1..=3).for_each(|index| bench.log.stage_copy(G2, make_entry(index, b"kept")));
         let number = bench.seal();
         bench.perform_writes();
         bench.seal_idle();
@@ -388,7 +389,7 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     assert_eq!(kept(&found), (vec![1, 2, 3], None), "the second ones are there");
 
     bench.log.stage_reset(G2, SnapshotMark { index: Index(7), term: Term(1) });
-    bench.write(G2, 8, b"next");
+    bench.append(G2, 8, b"next");
     let stale = copies(&mut bench);
     let found = with_damaged_copies(&mut bench, stale);
     assert_eq!(kept(&found), (vec![8], None), "they counted for nothing");
@@ -398,10 +399,10 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
 #[test]
 fn a_batch_number_outside_its_segment_is_rejected() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"one");
-    bench.write(G1, 2, b"two");
+    bench.append(G1, 1, b"one");
+    bench.append(G1, 2, b"two");
     let far = BatchNumber(1 << 40);
-    let batch = &mut bench.file(SegmentId(0))[3 * BLOCK..];
+    let batch = &mut bench.segment_file(SegmentId(0))[3 * BLOCK..];
     for field in [16, 24] {
         batch[field..field + 8].copy_from_slice(&far.0.to_le_bytes());
     }
@@ -417,8 +418,8 @@ fn a_batch_number_outside_its_segment_is_rejected() {
 fn one_header_in_two_files_is_refused() {
     let mut bench = TestLog::new(16);
     bench.fill_segments(&mut 0, 2);
-    let header = bench.file(SegmentId(0))[..BLOCK].to_vec();
-    bench.file(SegmentId(1))[..BLOCK].copy_from_slice(&header);
+    let header = bench.segment_file(SegmentId(0))[..BLOCK].to_vec();
+    bench.segment_file(SegmentId(1))[..BLOCK].copy_from_slice(&header);
     let error = bench.disk.recover(&bench.config).expect_err("two of one order");
     assert_eq!(error, LogError::DuplicateSegment { segment: SegmentId(1), other: SegmentId(0) });
 }

@@ -1,10 +1,10 @@
-//! A log that ends before its end mark, and the mark itself.
+//! Tests the end mark file, which records the last durable batch, and logs that end before that batch.
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{CoreId, Index, NodeId, Term, Time};
 
 use super::scenario::{G1, TestLog, indices};
-use crate::testing::{Disk, config};
+use crate::testing::{Disk, test_config};
 use crate::{
     BLOCK, BatchNumber, EndMark, EndMarkFault, HardStateRecord, LogError, LossRecord, SegmentId,
 };
@@ -19,7 +19,7 @@ fn log_with_end_mark() -> (TestLog, u64) {
     bench.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(3)) });
     bench.fill_segments(&mut index, 2);
     for index in index + 1..=index + 3 {
-        bench.write(G1, index, b"late");
+        bench.append(G1, index, b"late");
     }
     bench.seal_idle();
     write_end_mark(&mut bench);
@@ -41,10 +41,10 @@ fn assert_is_repaired(bench: &mut TestLog, last: u64) {
     let left = begin_repair(bench);
     assert!(left < last, "nothing was lost");
     for index in left + 1..=last {
-        bench.write(G1, index, b"again");
+        bench.append(G1, index, b"again");
     }
     bench.log.stage_loss_repaired(G1);
-    bench.write(G1, last + 1, b"certain");
+    bench.append(G1, last + 1, b"certain");
     write_end_mark(bench);
     let found = bench.restart();
     assert_eq!((indices(&found[&G1]), found[&G1].loss_kind()), ((1..=last + 1).collect(), None));
@@ -52,7 +52,7 @@ fn assert_is_repaired(bench: &mut TestLog, last: u64) {
 
 #[test]
 fn a_log_ending_before_its_mark_reports_loss_until_repaired() {
-    // Block numbers run across both segments, from the third batch to the last non-empty one.
+    // Zero the log from each block in turn, from the third batch to the last non-empty one, across both segments.
     for block in 3..16 + 6 {
         let (mut bench, last) = log_with_end_mark();
         let blocks = bench.disk.files.values_mut().flat_map(|file| file.chunks_mut(BLOCK));
@@ -65,8 +65,8 @@ fn a_log_ending_before_its_mark_reports_loss_until_repaired() {
 #[test]
 fn stale_batches_or_a_missing_last_segment_are_tail_loss() {
     let (mut bench, last) = log_with_end_mark();
-    let stale = bench.file(SegmentId(0))[3 * BLOCK..].to_vec();
-    bench.file(SegmentId(1))[3 * BLOCK..].copy_from_slice(&stale);
+    let stale = bench.segment_file(SegmentId(0))[3 * BLOCK..].to_vec();
+    bench.segment_file(SegmentId(1))[3 * BLOCK..].copy_from_slice(&stale);
     assert_is_repaired(&mut bench, last);
 
     let (mut bench, last) = log_with_end_mark();
@@ -89,9 +89,9 @@ fn an_empty_log_with_an_end_mark_is_rejected() {
 fn a_crash_during_repair_still_reports_lost_votes() {
     for arrived in 0..8 {
         let (mut bench, last) = log_with_end_mark();
-        bench.file(SegmentId(1))[3 * BLOCK..].fill(0);
+        bench.segment_file(SegmentId(1))[3 * BLOCK..].fill(0);
         begin_repair(&mut bench);
-        bench.disk.in_flight.append(&mut bench.writes);
+        bench.disk.pending_writes.append(&mut bench.writes);
         let mut sectors = 0..;
         bench.disk.lose_power(|| sectors.next().is_some_and(|it| (arrived >> (it / 8)) & 1 == 1));
         // The next process run only writes the end mark before it crashes.
@@ -105,12 +105,12 @@ fn a_crash_during_repair_still_reports_lost_votes() {
 #[test]
 fn neither_a_lost_closing_batch_nor_an_old_mark_is_damage() {
     let (mut bench, last) = log_with_end_mark();
-    assert!(bench.file(SegmentId(1))[6 * BLOCK..].starts_with(b"SBAT"));
-    bench.file(SegmentId(1))[6 * BLOCK..].fill(0);
+    assert!(bench.segment_file(SegmentId(1))[6 * BLOCK..].starts_with(b"SBAT"));
+    bench.segment_file(SegmentId(1))[6 * BLOCK..].fill(0);
     assert_eq!(bench.restart()[&G1].loss_kind(), None);
     // Simulate an older program that recycles every segment without updating the end mark.
     for index in last + 1..last + 80 {
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
         bench.log.trim(G1, Index(index));
     }
     assert!(bench.recover().damage.is_empty());
@@ -118,7 +118,7 @@ fn neither_a_lost_closing_batch_nor_an_old_mark_is_damage() {
 
 #[test]
 fn a_damaged_or_foreign_slot_is_ignored_and_replaced() {
-    let (config, mut disk) = (config(16), Disk::default());
+    let (config, mut disk) = (test_config(16), Disk::default());
     disk.write_end_mark(config, BatchNumber(5));
     disk.write_end_mark(config, BatchNumber(9));
     let read = |config, file: &[u8]| {
@@ -148,7 +148,7 @@ fn a_damaged_or_foreign_slot_is_ignored_and_replaced() {
 
 #[test]
 fn the_mark_is_written_once_a_period_and_only_while_the_log_grows() {
-    let mut mark = EndMark::read(config(16), &[]);
+    let mut mark = EndMark::read(test_config(16), &[]);
     let mut writes = Vec::new();
     for millis in (0..5_000).step_by(10) {
         let (now, end) = (Time(millis * 1_000), BatchNumber(millis.min(1_000)));

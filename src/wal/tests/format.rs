@@ -4,12 +4,12 @@ use expect_test::expect_file;
 use sunstar_base::hex_dump;
 use sunstar_base::{Bytes, ClusterId, GroupId, Incarnation, Index, NodeId, Term, WallTime};
 
-use crate::testing::{Disk, config};
+use crate::testing::{Disk, test_config};
 use crate::{BLOCK, EntryRecord, HardStateRecord, Log, SegmentId, SnapshotMark, Superblock};
 
 #[test]
 fn the_log_matches_its_golden_file() {
-    let config = config(8);
+    let config = test_config(8);
     let (mut log, mut disk, mut writes) = (Log::new(config), Disk::default(), Vec::new());
     disk.create_segments(&mut log, config.segment_bytes);
     let vote = Some(NodeId(3));

@@ -2,7 +2,7 @@
 
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use crate::testing::{Disk, config};
+use crate::testing::{Disk, test_config};
 use crate::{
     BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogError, LogView, SegmentId,
     SegmentView,
@@ -12,7 +12,7 @@ const G1: GroupId = GroupId(1);
 
 /// Returns a disk with a preamble and three one-entry batches, each durable before the next was sealed.
 fn sample_disk() -> Disk {
-    let config = config(8);
+    let config = test_config(8);
     let (mut log, mut disk, mut writes) = (Log::new(config), Disk::default(), Vec::new());
     disk.create_segments(&mut log, config.segment_bytes);
     log.stage_hard_state(G1, HardStateRecord { term: Term(4), vote: Some(NodeId(2)) });
@@ -50,7 +50,7 @@ fn every_batch_and_record_is_shown() {
     let view = view_log(&sample_disk());
     assert_eq!((view.log_start(), view.durable_upto()), (BatchNumber(1), BatchNumber(3)));
     let header = view.segments[0].header.clone().expect("readable").expect("used");
-    assert_eq!((header.first_batch, header.run_number), (BatchNumber(1), 1));
+    assert_eq!((header.first_batch, header.process_run), (BatchNumber(1), 1));
     let batches: Vec<_> = view.batches().map(|(_, batch)| batch).collect();
     assert_eq!(batches.iter().map(|batch| batch.number.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
     assert!(batches.iter().all(|batch| batch.payload_is_intact && view.has_predecessor(batch)));

@@ -8,31 +8,30 @@ use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::transcript::build_log;
 use crate::record::{GroupRecord, Record};
-use crate::testing::{Disk, config};
+use crate::testing::{Disk, test_config};
 use crate::{
     BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, ReadSpan, RecoveredGroup,
     SnapshotMark, Write,
 };
 
-const GROUPS: u32 = 4;
+const GROUP_COUNT: u32 = 4;
 const SEGMENT_BLOCKS: u64 = 16;
 /// The limit on segment files. Exceeding it means that segments are not being recycled.
 const FILES_MAX: usize = 40;
 
 type Entries = BTreeMap<Index, EntryRecord>;
 
-/// The expected state of a group's log.
 #[derive(Clone, Debug, Default)]
 struct ExpectedGroup {
     hard_state: Option<HardStateRecord>,
-    reset: Option<SnapshotMark>,
+    last_reset: Option<SnapshotMark>,
     retired: bool,
     /// Whether the group has ever left the node, which drops its acknowledged entries.
     has_lost_entries: bool,
     entries: Entries,
 }
 
-type Expected = BTreeMap<GroupId, ExpectedGroup>;
+type ExpectedGroups = BTreeMap<GroupId, ExpectedGroup>;
 
 impl ExpectedGroup {
     fn apply(&mut self, record: &Record) {
@@ -43,12 +42,12 @@ impl ExpectedGroup {
                 self.entries.insert(entry.index, entry.clone());
             }
             Record::Reset(mark) => {
-                self.reset = Some(*mark);
+                self.last_reset = Some(*mark);
                 self.retired = false;
                 self.entries.clear();
             }
             Record::Retired => {
-                self.reset = None;
+                self.last_reset = None;
                 (self.retired, self.has_lost_entries) = (true, true);
                 self.entries.clear();
             }
@@ -60,7 +59,7 @@ impl ExpectedGroup {
     }
 
     fn last_index(&self) -> Index {
-        let mark = self.reset.map_or(Index::ZERO, |mark| mark.index);
+        let mark = self.last_reset.map_or(Index::ZERO, |mark| mark.index);
         self.entries.last_key_value().map_or(mark, |(&index, _)| index)
     }
 }
@@ -72,30 +71,29 @@ struct ModelTest {
     log: Log,
     disk: Disk,
     /// The records that are staged in the log but not yet sealed into a batch.
-    staged: VecDeque<GroupRecord>,
+    staged_records: VecDeque<GroupRecord>,
     /// The expected state after all staged records.
-    latest_state: Expected,
+    latest_state: ExpectedGroups,
     /// The expected state after each batch, starting with the last durable one.
-    states: VecDeque<(BatchNumber, Expected)>,
+    states_by_batch: VecDeque<(BatchNumber, ExpectedGroups)>,
     /// The last index that each group's snapshot covers. Snapshots are always durable here.
     snapshot_indices: BTreeMap<GroupId, Index>,
     /// A counter that makes each generated entry unique.
     entry_counter: u64,
-    /// How many entries were read back.
     entries_read: usize,
 }
 
 impl ModelTest {
     fn new(seed: u64) -> Self {
-        let config = config(SEGMENT_BLOCKS);
+        let config = test_config(SEGMENT_BLOCKS);
         let mut world = Self {
             rng: Rng::with_seed(seed),
             config,
             log: Log::new(config),
             disk: Disk::default(),
-            staged: VecDeque::new(),
-            latest_state: Expected::default(),
-            states: [(BatchNumber(0), Expected::default())].into(),
+            staged_records: VecDeque::new(),
+            latest_state: ExpectedGroups::default(),
+            states_by_batch: [(BatchNumber(0), ExpectedGroups::default())].into(),
             snapshot_indices: BTreeMap::new(),
             entry_counter: 0,
             entries_read: 0,
@@ -121,14 +119,14 @@ impl ModelTest {
             88..90 => self.seal_idle(),
             90..93 => self.trim(),
             93..95 => self.rewrite(),
-            95..97 => self.read(),
+            95..97 => self.check_read_back(),
             97..99 => self.create_segments(),
             _ => self.crash(),
         }
     }
 
     fn any_group(&mut self) -> GroupId {
-        GroupId(self.rng.u32(0..GROUPS))
+        GroupId(self.rng.u32(0..GROUP_COUNT))
     }
 
     fn snapshot_index(&self, group: GroupId) -> Index {
@@ -147,7 +145,7 @@ impl ModelTest {
                 unreachable!("never staged")
             }
         }
-        self.staged.push_back(GroupRecord { group, record });
+        self.staged_records.push_back(GroupRecord { group, record });
     }
 
     fn stage_entries(&mut self) {
@@ -160,12 +158,12 @@ impl ModelTest {
         let replaces = self.rng.u32(0..8) == 0 && floor <= last.0;
         let first = if replaces { self.rng.u64(floor..=last.0) } else { last.next().0 };
         for index in first..first + self.rng.u64(1..4) {
-            let entry = self.entry(Index(index));
+            let entry = self.random_entry(Index(index));
             self.stage(group, Record::Entry(entry));
         }
     }
 
-    fn entry(&mut self, index: Index) -> EntryRecord {
+    fn random_entry(&mut self, index: Index) -> EntryRecord {
         self.entry_counter += 1;
         let length = if self.rng.u32(0..20) == 0 { 20_000 } else { 600 };
         let payload: Vec<u8> = (0..self.rng.usize(0..length)).map(|_| self.rng.u8(..)).collect();
@@ -211,51 +209,51 @@ impl ModelTest {
         let number = self.log.seal_batch(&mut writes);
         self.track_writes(&writes);
         if let Some(number) = number {
-            let mut state = self.states.back().expect("never empty").1.clone();
-            let mut bytes: usize = self.staged.iter().map(GroupRecord::length).sum();
+            let mut state = self.states_by_batch.back().expect("never empty").1.clone();
+            let mut bytes: usize = self.staged_records.iter().map(GroupRecord::length).sum();
             while bytes > self.log.staged_bytes() {
-                let record = self.staged.pop_front().expect("as many as bytes");
+                let record = self.staged_records.pop_front().expect("as many as bytes");
                 bytes -= record.length();
                 state.entry(record.group).or_default().apply(&record.record);
             }
             assert_eq!(bytes, self.log.staged_bytes());
-            let last = self.states.back_mut().expect("never empty");
+            let last = self.states_by_batch.back_mut().expect("never empty");
             assert_eq!(last.0, number);
             last.1 = state;
         }
         assert_eq!(self.log.durable_batch(), before);
-        self.disk.in_flight.extend(writes);
+        self.disk.pending_writes.extend(writes);
     }
 
     fn seal_idle(&mut self) {
         let mut writes = Vec::new();
         self.log.seal_closing_batch(&mut writes);
         self.track_writes(&writes);
-        self.disk.in_flight.extend(writes);
+        self.disk.pending_writes.extend(writes);
     }
 
     /// Adds a model state for each write, as a copy of the previous one. `seal` then applies the staged records.
     fn track_writes(&mut self, writes: &[Write]) {
         for write in writes {
-            let (number, state) = self.states.back().expect("never empty").clone();
+            let (number, state) = self.states_by_batch.back().expect("never empty").clone();
             assert_eq!(write.id.0, number.next().0);
-            self.states.push_back((number.next(), state));
+            self.states_by_batch.push_back((number.next(), state));
         }
     }
 
     fn complete_one(&mut self) {
-        if !self.disk.in_flight.is_empty() {
-            let position = self.rng.usize(0..self.disk.in_flight.len());
+        if !self.disk.pending_writes.is_empty() {
+            let position = self.rng.usize(0..self.disk.pending_writes.len());
             let write = self.disk.complete(position);
             let durable = self.log.write_completed(write);
-            self.states.retain(|(number, _)| *number >= durable);
-            assert_eq!(self.states[0].0, durable);
+            self.states_by_batch.retain(|(number, _)| *number >= durable);
+            assert_eq!(self.states_by_batch[0].0, durable);
         }
-        assert_eq!(self.disk.in_flight.len(), self.log.in_flight());
+        assert_eq!(self.disk.pending_writes.len(), self.log.in_flight());
     }
 
     fn complete_all(&mut self) {
-        while !self.disk.in_flight.is_empty() {
+        while !self.disk.pending_writes.is_empty() {
             self.complete_one();
         }
     }
@@ -283,7 +281,7 @@ impl ModelTest {
         for _ in 0..self.rng.u32(1..4) {
             let bytes_max = self.rng.usize(0..50_000);
             let Some(stretch) = self.log.begin_rewrite(from, bytes_max) else { break };
-            for (group, entry) in self.decode(&stretch) {
+            for (group, entry) in self.decode_span(&stretch) {
                 let latest =
                     self.latest_state.get(&group).and_then(|g| g.entries.get(&entry.index));
                 if latest == Some(&entry) {
@@ -295,23 +293,23 @@ impl ModelTest {
         }
     }
 
-    fn decode(&self, stretch: &ReadSpan) -> Vec<(GroupId, EntryRecord)> {
+    fn decode_span(&self, stretch: &ReadSpan) -> Vec<(GroupId, EntryRecord)> {
         let start = usize::try_from(stretch.offset).expect("within memory");
         let bytes = &self.disk.files[&stretch.segment][start..start + stretch.length];
         stretch.decode(bytes).expect("undamaged")
     }
 
     /// Reads entries back and checks them, sometimes from a segment that is about to be released.
-    fn read(&mut self) {
+    fn check_read_back(&mut self) {
         let group = self.any_group();
-        let sealed = &self.states.back().expect("never empty").1;
+        let sealed = &self.states_by_batch.back().expect("never empty").1;
         let Some(entries) = sealed.get(&group).map(|group| group.entries.clone()) else { return };
         let from = self.log.first_stored_index(group).map_or(1, |first| first.0);
         let last = entries.last_key_value().map_or(from, |(last, _)| last.0.max(from));
         let from = Index(self.rng.u64(from..=last));
         let bytes_max = self.rng.usize(0..100_000);
         if let Some(stretch) = self.log.begin_read(group, from, bytes_max) {
-            let found = self.decode(&stretch);
+            let found = self.decode_span(&stretch);
             let upto = Index(from.0 + found.len() as u64);
             let expected = entries.range(from..upto).map(|(_, entry)| entry);
             assert!(found.iter().map(|(_, entry)| entry).eq(expected), "{group} from {from}");
@@ -323,8 +321,9 @@ impl ModelTest {
 
     /// Returns the last entry that is present in every state that recovery could yield.
     fn committed_index(&self, group: GroupId) -> Option<Index> {
-        let durable = &self.states[0].1.get(&group)?.entries;
-        let all = || self.states.iter().map(|(_, state)| state).chain([&self.latest_state]);
+        let durable = &self.states_by_batch[0].1.get(&group)?.entries;
+        let all =
+            || self.states_by_batch.iter().map(|(_, state)| state).chain([&self.latest_state]);
         let everywhere = |index: &Index, entry: &EntryRecord| {
             all().all(|state| state[&group].entries.get(index) == Some(entry))
         };
@@ -334,7 +333,7 @@ impl ModelTest {
 
     fn crash(&mut self) {
         let odds = self.rng.u32(0..=4);
-        // The newest possible mark must not make a torn write look like damage.
+        // Write an up-to-date end mark, which must not make recovery mistake a torn write for damage.
         if self.entry_counter.is_multiple_of(2) {
             self.disk.write_end_mark(self.config, self.log.durable_data_batch());
         }
@@ -348,17 +347,17 @@ impl ModelTest {
         let recovered = self.disk.recover(&self.config).expect("nothing was damaged");
         let end = recovered.state.last_batch;
         let acknowledged = self.log.durable_batch();
-        let position = self.states.iter().position(|(number, _)| *number == end);
+        let position = self.states_by_batch.iter().position(|(number, _)| *number == end);
         let position = position.unwrap_or_else(|| panic!("{end} after {acknowledged}"));
-        let state = self.states.swap_remove_back(position).expect("just found").1;
+        let state = self.states_by_batch.swap_remove_back(position).expect("just found").1;
         self.verify(&recovered.groups, &state);
 
         self.config.seed += 1;
         self.log = Log::resume(self.config, recovered.state);
         assert_eq!(self.log.durable_batch(), end);
-        self.staged.clear();
+        self.staged_records.clear();
         self.latest_state = state.clone();
-        self.states = [(end, state)].into();
+        self.states_by_batch = [(end, state)].into();
         for (group, index) in self.snapshot_indices.clone() {
             self.log.trim(group, index);
             if index > self.latest_state.entry(group).or_default().last_index() {
@@ -368,11 +367,11 @@ impl ModelTest {
         self.create_segments();
     }
 
-    fn verify(&self, found: &BTreeMap<GroupId, RecoveredGroup>, expected: &Expected) {
+    fn verify(&self, found: &BTreeMap<GroupId, RecoveredGroup>, expected: &ExpectedGroups) {
         for (&group, expected) in expected {
             let found = found.get(&group).cloned().unwrap_or_default();
             assert_eq!(found.hard_state, expected.hard_state, "{group}");
-            assert_eq!(found.last_reset, expected.reset, "{group}");
+            assert_eq!(found.last_reset, expected.last_reset, "{group}");
             assert_eq!(found.retired, expected.retired, "{group}");
             assert_eq!(found.data_loss.is_some(), expected.has_lost_entries, "{group}");
             // The log may still hold entries that the snapshot covers, or may end before the snapshot's index.
@@ -384,7 +383,7 @@ impl ModelTest {
         assert!(found.keys().all(|group| expected.contains_key(group)));
     }
 
-    /// Makes all records durable, and writes the closing batch.
+    /// Makes all records durable, and writes the final empty batch that confirms their durability.
     fn flush_all(&mut self) {
         while self.log.has_staged() || self.log.needs_closing_batch() || self.log.in_flight() > 0 {
             self.seal();
@@ -433,7 +432,7 @@ fn a_rebuilt_log_matches_the_model() {
         }
         world.flush_all();
         let found = world.disk.recover(&world.config).expect("nothing was damaged").groups;
-        let config = config(world.rng.u64(16..64));
+        let config = test_config(world.rng.u64(16..64));
         let anew = build_log(config, &found).recover(&config).expect("an undamaged log").groups;
         assert_eq!(anew, found);
         world.verify(&anew, &world.latest_state);

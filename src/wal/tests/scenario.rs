@@ -2,7 +2,7 @@
 
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use crate::testing::{Disk, config};
+use crate::testing::{Disk, test_config};
 use crate::{
     BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, LogError, LossRecord,
     Recovered, RecoveredGroup, SegmentId, SnapshotMark, Write,
@@ -21,7 +21,7 @@ pub(super) struct TestLog {
 
 impl TestLog {
     pub(super) fn new(segment_blocks: u64) -> Self {
-        let config = config(segment_blocks);
+        let config = test_config(segment_blocks);
         let mut bench =
             Self { config, log: Log::new(config), disk: Disk::default(), writes: Vec::new() };
         bench.create_segments();
@@ -33,7 +33,7 @@ impl TestLog {
     }
 
     pub(super) fn stage(&mut self, group: GroupId, index: u64, payload: &[u8]) {
-        self.log.stage_entry(group, entry(index, payload));
+        self.log.stage_entry(group, make_entry(index, payload));
     }
 
     /// Seals the staged records into a batch, and leaves its writes pending in `writes`.
@@ -49,7 +49,7 @@ impl TestLog {
     }
 
     /// Durably writes one entry in its own batch.
-    pub(super) fn write(&mut self, group: GroupId, index: u64, payload: &[u8]) -> BatchNumber {
+    pub(super) fn append(&mut self, group: GroupId, index: u64, payload: &[u8]) -> BatchNumber {
         self.stage(group, index, payload);
         let number = self.seal();
         self.perform_writes();
@@ -60,7 +60,7 @@ impl TestLog {
     pub(super) fn fill_segments(&mut self, index: &mut u64, segments: usize) -> Index {
         while self.log.live_segments() < segments {
             *index += 1;
-            self.write(G1, *index, &[1; 3000]);
+            self.append(G1, *index, &[1; 3000]);
         }
         Index(*index)
     }
@@ -83,14 +83,14 @@ impl TestLog {
         recovered.groups
     }
 
-    pub(super) fn file(&mut self, segment: SegmentId) -> &mut Vec<u8> {
+    pub(super) fn segment_file(&mut self, segment: SegmentId) -> &mut Vec<u8> {
         self.disk.files.get_mut(&segment).expect("the file exists")
     }
 }
 
 pub(super) type RecoveredGroups = std::collections::BTreeMap<GroupId, RecoveredGroup>;
 
-pub(super) fn entry(index: u64, payload: &[u8]) -> EntryRecord {
+pub(super) fn make_entry(index: u64, payload: &[u8]) -> EntryRecord {
     EntryRecord {
         term: Term(1),
         index: Index(index),
@@ -122,11 +122,11 @@ fn written_records_are_recovered() {
     let groups = bench.restart();
     let expected = RecoveredGroup {
         hard_state: Some(state),
-        entries: vec![entry(1, b"one"), entry(2, &[9; 9000])],
+        entries: vec![make_entry(1, b"one"), make_entry(2, &[9; 9000])],
         ..RecoveredGroup::default()
     };
     assert_eq!(groups[&G1], expected);
-    assert_eq!(groups[&G2].entries, vec![entry(1, b"")]);
+    assert_eq!(groups[&G2].entries, vec![make_entry(1, b"")]);
     assert_eq!(groups[&G2].hard_state, None);
 }
 
@@ -134,20 +134,20 @@ fn written_records_are_recovered() {
 fn an_entry_replaces_everything_from_its_index_on() {
     let mut bench = TestLog::new(16);
     for index in 1..=5 {
-        bench.write(G1, index, b"old");
+        bench.append(G1, index, b"old");
     }
-    bench.write(G1, 3, b"new");
+    bench.append(G1, 3, b"new");
     let groups = bench.restart();
     assert_eq!(indices(&groups[&G1]), [1, 2, 3]);
-    assert_eq!(groups[&G1].entries[2], entry(3, b"new"));
-    bench.write(G1, 4, b"next");
+    assert_eq!(groups[&G1].entries[2], make_entry(3, b"new"));
+    bench.append(G1, 4, b"next");
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2, 3, 4]);
 }
 
 #[test]
 fn a_reset_drops_what_came_before_and_nothing_after() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"gone");
+    bench.append(G1, 1, b"gone");
     let mark = SnapshotMark { index: Index(70), term: Term(3) };
     bench.log.stage_reset(G1, mark);
     bench.stage(G1, 71, b"kept");
@@ -167,13 +167,13 @@ fn a_preamble_repeats_what_a_recycled_segment_held() {
     bench.seal();
     bench.perform_writes();
     for index in 5..200 {
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
         bench.log.trim(G1, Index(index - 1));
     }
     assert!(bench.disk.files.len() <= 4, "{} files", bench.disk.files.len());
     let groups = bench.restart();
     assert_eq!((groups[&G1].hard_state, groups[&G1].last_reset), (Some(state), Some(mark)));
-    assert_eq!(groups[&G1].entries.last(), Some(&entry(199, &[1; 3000])));
+    assert_eq!(groups[&G1].entries.last(), Some(&make_entry(199, &[1; 3000])));
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn entries_of_a_released_segment_are_not_recovered() {
     let (mut bench, mut index) = (TestLog::new(16), 0);
     let first_kept = bench.fill_segments(&mut index, 2);
     bench.log.trim(G1, first_kept);
-    bench.write(G1, index + 1, b"tells that the first segment is given up");
+    bench.append(G1, index + 1, b"tells that the first segment is given up");
     assert_eq!(bench.log.live_segments(), 1);
     assert_eq!(indices(&bench.restart()[&G1]), [index, index + 1]);
 }
@@ -191,11 +191,11 @@ fn a_retired_group_keeps_only_its_hard_state() {
     let mut bench = TestLog::new(16);
     let state = HardStateRecord { term: Term(9), vote: Some(NodeId(2)) };
     bench.log.stage_hard_state(G1, state);
-    bench.write(G1, 1, b"gone");
+    bench.append(G1, 1, b"gone");
     bench.log.trim(G1, Index(1));
     bench.log.stage_retirement(G1);
     for index in 1..200 {
-        bench.write(G2, index, &[1; 3000]);
+        bench.append(G2, index, &[1; 3000]);
         bench.log.trim(G2, Index(index - 1));
     }
     // The group's acknowledged entries are dropped too, so it is marked as having lost entries.
@@ -208,27 +208,27 @@ fn a_retired_group_keeps_only_its_hard_state() {
 
     let mark = SnapshotMark::default();
     bench.log.stage_reset(G1, mark);
-    bench.write(G1, 1, b"back");
+    bench.append(G1, 1, b"back");
     for index in 200..400 {
-        bench.write(G2, index, &[1; 3000]);
+        bench.append(G2, index, &[1; 3000]);
         bench.log.trim(G2, Index(index - 1));
     }
-    let entries = vec![entry(1, b"back")];
+    let entries = vec![make_entry(1, b"back")];
     let last_reset = Some(mark);
     let expected =
         RecoveredGroup { hard_state, last_reset, data_loss, entries, ..RecoveredGroup::default() };
     assert_eq!(bench.restart()[&G1], expected, "an old snapshot covers nothing of it");
     bench.log.stage_loss_repaired(G1);
-    bench.write(G1, 2, b"and certain");
+    bench.append(G1, 2, b"and certain");
     assert_eq!(bench.restart()[&G1].data_loss, None);
 }
 
 #[test]
 fn one_group_keeps_the_oldest_segment_and_is_named() {
     let mut bench = TestLog::new(16);
-    bench.write(G2, 1, b"lagging");
+    bench.append(G2, 1, b"lagging");
     for index in 1..100 {
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
     }
     bench.log.trim(G1, Index(99));
     let segments = bench.log.live_segments();
@@ -242,11 +242,11 @@ fn one_group_keeps_the_oldest_segment_and_is_named() {
 }
 
 /// Reads back and rewrites the entries that pin the oldest segment.
-fn rewrite(bench: &mut TestLog) {
+fn rewrite_oldest_entries(bench: &mut TestLog) {
     let mut from = BatchNumber(0);
     while let Some(stretch) = bench.log.begin_rewrite(from, 2 * BLOCK) {
         let start = usize::try_from(stretch.offset).expect("small");
-        let bytes = bench.file(stretch.segment)[start..start + stretch.length].to_vec();
+        let bytes = bench.segment_file(stretch.segment)[start..start + stretch.length].to_vec();
         for (group, entry) in stretch.decode(&bytes).expect("as written") {
             bench.log.stage_copy(group, entry);
         }
@@ -260,16 +260,16 @@ fn rewrite(bench: &mut TestLog) {
 #[test]
 fn a_lagging_groups_entries_are_rewritten_and_recovered() {
     let mut bench = TestLog::new(16);
-    let kept: Vec<EntryRecord> = (1..=3).map(|index| entry(index, b"kept")).collect();
+    let kept: Vec<EntryRecord> = (1..=3).map(|index| make_entry(index, b"kept")).collect();
     for entry in &kept {
         bench.log.stage_entry(G2, entry.clone());
     }
     let mut most = 0;
     for index in 1..200 {
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
         bench.log.trim(G1, Index(index));
         if bench.log.live_segments() > 2 {
-            rewrite(&mut bench);
+            rewrite_oldest_entries(&mut bench);
         }
         most = most.max(bench.log.live_segments());
         if index % 20 == 0 {
@@ -279,9 +279,9 @@ fn a_lagging_groups_entries_are_rewritten_and_recovered() {
     }
     assert!(most <= 4, "{most} segments for three small entries");
     // Rewritten entries can be replaced and appended to like any others.
-    bench.write(G2, 3, b"other");
+    bench.append(G2, 3, b"other");
     assert_eq!(indices(&bench.restart()[&G2]), [1, 2, 3]);
-    bench.write(G2, 4, b"next");
+    bench.append(G2, 4, b"next");
     assert_eq!(indices(&bench.restart()[&G2]), [1, 2, 3, 4]);
 }
 
@@ -293,12 +293,12 @@ fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
         if index == 100 {
             // The original entries are overwritten by now, so recovery cannot know the group's last index.
             bench.restart();
-            bench.write(G2, 2, b"other");
+            bench.append(G2, 2, b"other");
         }
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
         bench.log.trim(G1, Index(index));
         if bench.log.live_segments() > 2 {
-            rewrite(&mut bench);
+            rewrite_oldest_entries(&mut bench);
         }
         assert!(bench.log.live_segments() <= 4, "after {index}");
     }
@@ -308,11 +308,11 @@ fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
 #[test]
 fn a_copy_of_an_entry_dropped_by_a_reset_is_ignored() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"dropped");
+    bench.append(G1, 1, b"dropped");
     bench.log.stage_reset(G1, SnapshotMark { index: Index(5), term: Term(1) });
     bench.stage(G1, 6, b"kept");
-    bench.log.stage_copy(G1, entry(1, b"dropped"));
-    bench.log.stage_copy(G1, entry(5, b"dropped"));
+    bench.log.stage_copy(G1, make_entry(1, b"dropped"));
+    bench.log.stage_copy(G1, make_entry(5, b"dropped"));
     bench.seal();
     bench.perform_writes();
     assert_eq!(bench.log.first_stored_index(G1), Some(Index(6)));
@@ -323,19 +323,19 @@ fn a_copy_of_an_entry_dropped_by_a_reset_is_ignored() {
 fn entries_are_read_back_only_while_their_segment_stays() {
     let mut bench = TestLog::new(16);
     for index in 1..=4 {
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
     }
     let stretch = bench.log.begin_read(G1, Index(2), 8192).expect("it is there");
     assert_eq!(stretch.length, 2 * BLOCK, "two batches of a block");
     for index in 5..100 {
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
     }
     bench.log.trim(G1, Index(99));
     assert!(bench.log.live_segments() > 5, "the read keeps it, and with it all that follow");
     let start = usize::try_from(stretch.offset).expect("small");
-    let bytes = bench.file(stretch.segment)[start..start + stretch.length].to_vec();
+    let bytes = bench.segment_file(stretch.segment)[start..start + stretch.length].to_vec();
     let found = stretch.decode(&bytes).expect("as written");
-    assert_eq!(found, [(G1, entry(2, &[1; 3000])), (G1, entry(3, &[1; 3000]))]);
+    assert_eq!(found, [(G1, make_entry(2, &[1; 3000])), (G1, make_entry(3, &[1; 3000]))]);
     bench.log.end_read(&stretch);
     assert_eq!(bench.log.live_segments(), 1);
     assert!(bench.log.begin_read(G1, Index(2), 8192).is_none(), "it is gone");
@@ -352,7 +352,7 @@ fn entries_are_read_back_only_while_their_segment_stays() {
 #[test]
 fn what_is_not_durable_is_not_read_back() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"durable");
+    bench.append(G1, 1, b"durable");
     bench.stage(G1, 2, b"on its way");
     bench.seal();
     let stretch = bench.log.begin_read(G1, Index(1), usize::MAX).expect("durable");
@@ -364,41 +364,41 @@ fn what_is_not_durable_is_not_read_back() {
 #[test]
 fn batches_after_a_torn_write_are_never_recovered() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"one");
+    bench.append(G1, 1, b"one");
     bench.stage(G1, 2, b"lost");
     bench.seal();
     bench.stage(G1, 3, b"arrived");
     bench.seal();
     bench.writes.remove(0);
     let arrived = bench.writes.pop().expect("two were issued");
-    bench.disk.in_flight.push(arrived);
+    bench.disk.pending_writes.push(arrived);
     bench.disk.lose_power(|| true);
     assert!(bench.recover().torn_bytes > 0);
     assert_eq!(indices(&bench.restart()[&G1]), [1]);
 
-    // After the restart, a new batch fills the hole. The stale batch after it must not be taken for its successor.
-    bench.write(G1, 2, b"lost");
+    // After the restart, a new batch replaces the lost one. The stale batch after it must not pass for its successor.
+    bench.append(G1, 2, b"lost");
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
-    bench.write(G1, 3, b"new");
+    bench.append(G1, 3, b"new");
     let groups = bench.restart();
-    assert_eq!(groups[&G1].entries[2], entry(3, b"new"));
+    assert_eq!(groups[&G1].entries[2], make_entry(3, b"new"));
 }
 
 #[test]
 fn refilling_a_hole_identically_does_not_revive_later_batches() {
     // Without the process run in the header, the rewritten batch would be identical and pass the checksum chain.
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"one");
+    bench.append(G1, 1, b"one");
     bench.seal_idle();
     bench.stage(G1, 2, b"same");
     bench.seal();
     bench.stage(G1, 3, b"stale");
     bench.seal();
     let stale = bench.writes.pop().expect("two were issued");
-    bench.disk.in_flight.push(stale);
+    bench.disk.pending_writes.push(stale);
     bench.disk.lose_power(|| true);
     bench.restart();
-    bench.write(G1, 2, b"same");
+    bench.append(G1, 2, b"same");
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
 }
 
@@ -422,9 +422,9 @@ fn many_staged_records_are_split_into_ordered_batches() {
 #[test]
 fn one_entry_may_be_larger_than_a_batch() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"small");
-    bench.write(G1, 2, &vec![7; 12 * BLOCK]);
-    bench.write(G1, 3, b"small");
+    bench.append(G1, 1, b"small");
+    bench.append(G1, 2, &vec![7; 12 * BLOCK]);
+    bench.append(G1, 3, b"small");
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2, 3]);
 }
 
@@ -447,23 +447,23 @@ fn a_gap_between_entries_is_a_bug() {
 
 #[test]
 fn without_a_segment_everything_stays_staged() {
-    let config = config(8);
+    let config = test_config(8);
     let mut log = Log::new(config);
     let (mut wanted, mut writes) = (Vec::new(), Vec::new());
-    log.stage_entry(G1, entry(1, b"waits"));
+    log.stage_entry(G1, make_entry(1, b"waits"));
     assert_eq!(log.seal_batch(&mut writes), None);
     assert!(log.has_staged() && writes.is_empty());
 
-    log.segments_wanted(&mut wanted);
-    log.segments_wanted(&mut wanted);
+    log.segments_to_create(&mut wanted);
+    log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [SegmentId(0)], "named once");
     log.segment_failed(SegmentId(0));
-    log.segments_wanted(&mut wanted);
+    log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [SegmentId(0), SegmentId(0)], "and again after a failure");
     log.segment_ready(SegmentId(0));
     assert_eq!(log.seal_batch(&mut writes), Some(BatchNumber(2)));
     assert_eq!(writes.len(), 2);
-    log.segments_wanted(&mut wanted);
+    log.segments_to_create(&mut wanted);
     assert_eq!(wanted.last(), Some(&SegmentId(1)), "one ahead");
 }
 
@@ -473,7 +473,7 @@ fn a_full_disk_heals_by_snapshots_alone() {
     let mut bench = TestLog::new(16);
     let mut index = 1;
     while bench.disk.files.len() < 4 {
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
         index += 1;
     }
     let number = loop {
@@ -491,7 +491,7 @@ fn a_full_disk_heals_by_snapshots_alone() {
     assert!(bench.log.seal_batch(&mut bench.writes).is_some());
     bench.perform_writes();
     assert!(!bench.log.has_staged());
-    assert_eq!(bench.restart()[&G1].entries.last(), Some(&entry(number, &[1; 3000])));
+    assert_eq!(bench.restart()[&G1].entries.last(), Some(&make_entry(number, &[1; 3000])));
 }
 
 /// The header write of a new segment is lost, but later writes to the segment reach the disk.
@@ -511,7 +511,7 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
     for keep in [0, 1] {
         let mut torn = bench.disk.clone();
         let write = &bench.writes[keep];
-        torn.in_flight.push(write.clone());
+        torn.pending_writes.push(write.clone());
         torn.lose_power(|| true);
         let recovered = torn.recover(&bench.config).expect("nothing was acknowledged there");
         let last = recovered.groups[&G1].entries.last().map(|entry| entry.index.0);
@@ -520,7 +520,7 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
         let mut log = Log::resume(bench.config, recovered.state);
         let mut writes = Vec::new();
         for index in index..index + 30 {
-            log.stage_entry(G1, entry(index, &[2; 3000]));
+            log.stage_entry(G1, make_entry(index, &[2; 3000]));
             log.seal_batch(&mut writes).expect("a segment is ready");
             torn.perform_writes(&mut log, &mut writes);
             torn.create_segments(&mut log, bench.config.segment_bytes);
@@ -546,18 +546,18 @@ fn a_log_whose_first_segment_never_arrived_is_empty() {
     header.bytes.truncate(BLOCK);
     for arrived in [vec![header], vec![head.clone()], vec![head.clone(), batch.clone()]] {
         let mut disk = bench.disk.clone();
-        disk.in_flight = arrived;
+        disk.pending_writes = arrived;
         disk.lose_power(|| true);
         let recovered = disk.recover(&bench.config).expect("nothing was acknowledged");
         assert!(recovered.groups.is_empty());
 
         let mut log = Log::resume(bench.config, recovered.state);
         let mut writes = Vec::new();
-        log.stage_entry(G1, entry(1, b"anew"));
+        log.stage_entry(G1, make_entry(1, b"anew"));
         log.seal_batch(&mut writes).expect("there are segments");
         disk.perform_writes(&mut log, &mut writes);
         let recovered = disk.recover(&bench.config).expect("an undamaged log");
-        assert_eq!(recovered.groups[&G1].entries, [entry(1, b"anew")]);
+        assert_eq!(recovered.groups[&G1].entries, [make_entry(1, b"anew")]);
     }
 }
 
@@ -571,18 +571,18 @@ fn a_lost_header_of_the_newest_segment_is_detected() {
             index += 1;
             let newest = bench.log.head_segment();
             let files = bench.disk.clone();
-            bench.write(G1, index, &[1; 3000]);
+            bench.append(G1, index, &[1; 3000]);
             if bench.log.head_segment() != newest {
                 (begun, before) = (begun + 1, files);
             }
             bench.log.trim(G1, Index(index.saturating_sub(6)));
         }
-        bench.write(G1, index + 1, b"acknowledged");
+        bench.append(G1, index + 1, b"acknowledged");
         bench.seal_idle();
         let newest = bench.log.head_segment().expect("one was begun");
         let head = before.files[&newest][..BLOCK].to_vec();
         assert_eq!(head.iter().all(|&byte| byte == 0), segments < 9, "used again in the end");
-        bench.file(newest)[..BLOCK].copy_from_slice(&head);
+        bench.segment_file(newest)[..BLOCK].copy_from_slice(&head);
         match bench.disk.recover(&bench.config) {
             Ok(found) => assert!(found.groups[&G1].votes_lost, "{segments}: {found:?}"),
             Err(error) => assert_eq!(error, LogError::MissingSegment { start: BatchNumber(1) }),
@@ -607,7 +607,7 @@ fn a_log_of_nothing_but_headers_is_refused() {
 fn a_missing_segment_file_is_detected() {
     let mut bench = TestLog::new(16);
     for index in 1..60 {
-        bench.write(G1, index, &[1; 3000]);
+        bench.append(G1, index, &[1; 3000]);
     }
     bench.seal_idle();
     let segments = bench.log.live_segments();
@@ -624,7 +624,7 @@ fn a_missing_segment_file_is_detected() {
 #[test]
 fn a_log_with_another_identity_is_rejected() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"");
+    bench.append(G1, 1, b"");
     let mut stranger = bench.config;
     stranger.identity.node = NodeId(7);
     let error = bench.disk.recover(&stranger).expect_err("another node's");
@@ -635,7 +635,7 @@ fn a_log_with_another_identity_is_rejected() {
     assert_eq!(error.to_string(), "segment-0 has 65536 bytes instead of 131072");
 
     bench.config.segment_bytes /= 2;
-    bench.file(SegmentId(0))[8] = 9;
+    bench.segment_file(SegmentId(0))[8] = 9;
     let error = bench.disk.recover(&bench.config).expect_err("another version");
     assert!(error.to_string().contains("format version 9"), "{error}");
 }
@@ -644,23 +644,23 @@ fn a_log_with_another_identity_is_rejected() {
 #[test]
 fn the_chain_refuses_a_successor_of_another_batch() {
     let mut bench = TestLog::new(16);
-    bench.write(G1, 1, b"one");
+    bench.append(G1, 1, b"one");
     bench.restart();
     let mut twin = Log::resume(bench.config, bench.recover().state);
 
     let mut stale = Vec::new();
     for (index, payload) in [(2, b"lost"), (3, b"late")] {
-        twin.stage_entry(G1, entry(index, payload));
+        twin.stage_entry(G1, make_entry(index, payload));
         twin.seal_batch(&mut stale);
     }
-    bench.write(G1, 2, b"kept");
-    bench.disk.in_flight.extend(stale.pop());
+    bench.append(G1, 2, b"kept");
+    bench.disk.pending_writes.extend(stale.pop());
     bench.disk.lose_power(|| true);
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
 }
 
-/// Only a batch after a hole records the release of the oldest segment. If that segment were overwritten at once, and
-/// the write that fills the hole were lost too, the log would have no start.
+/// The oldest segment's release is recorded only in a batch that follows a lost batch. If that segment were overwritten
+/// at once, and the lost batch's replacement were lost too, the log would have no start.
 #[test]
 fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
     let mut bench = TestLog::new(16);
@@ -672,7 +672,7 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
         bench.stage(G1, index, b"");
         bench.seal();
     }
-    bench.disk.in_flight.extend(bench.writes.pop());
+    bench.disk.pending_writes.extend(bench.writes.pop());
     bench.disk.lose_power(|| true);
     bench.disk.files.remove(&SegmentId(2)).expect("the spare");
 
@@ -680,14 +680,14 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
 
     let mut log = Log::resume(bench.config, bench.recover().state);
     let mut wanted = Vec::new();
-    log.segments_wanted(&mut wanted);
+    log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [SegmentId(2)], "the first segment is no spare yet");
-    log.stage_entry(G1, entry(index + 1, b""));
+    log.stage_entry(G1, make_entry(index + 1, b""));
     log.seal_batch(&mut bench.writes);
     bench.disk.perform_writes(&mut log, &mut bench.writes);
     log.segment_failed(SegmentId(2));
     wanted.clear();
-    log.segments_wanted(&mut wanted);
+    log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [], "now it is");
 }
 
@@ -699,9 +699,9 @@ fn a_segment_is_awaited_only_while_nothing_can_be_written() {
     let (mut wanted, mut index) = (Vec::new(), 0);
     // The current segment and the spare are filled while the next file is being made.
     let awaited = loop {
-        bench.log.segments_wanted(&mut wanted);
+        bench.log.segments_to_create(&mut wanted);
         index += 1;
-        bench.log.stage_entry(G1, entry(index, &[1; 3000]));
+        bench.log.stage_entry(G1, make_entry(index, &[1; 3000]));
         if bench.log.seal_batch(&mut bench.writes).is_none() {
             break bench.log.awaited_segment();
         }
@@ -717,10 +717,10 @@ fn a_segment_is_awaited_only_while_nothing_can_be_written() {
 
 #[test]
 fn the_first_segment_is_never_reported_as_awaited() {
-    let mut log = Log::new(config(16));
+    let mut log = Log::new(test_config(16));
     let mut wanted = Vec::new();
-    log.segments_wanted(&mut wanted);
-    log.stage_entry(G1, entry(1, b"first"));
+    log.segments_to_create(&mut wanted);
+    log.stage_entry(G1, make_entry(1, b"first"));
     assert!(log.seal_batch(&mut Vec::new()).is_none() && wanted.len() == 1);
     assert_eq!(log.awaited_segment(), None, "every block of it is better written before the first");
 }

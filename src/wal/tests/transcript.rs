@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use crate::testing::{Disk, config};
+use crate::testing::{Disk, test_config};
 use crate::{
     BLOCK, BuildStep, EntryRecord, HardStateRecord, Log, LogBuilder, LogConfig, LogError,
     LossRecord, RecoveredGroup, SEGMENT_BYTES_MIN, SegmentId, SnapshotMark,
@@ -13,7 +13,6 @@ use crate::{
 
 type Groups = BTreeMap<GroupId, RecoveredGroup>;
 
-/// Builds a new log from `groups` on a simulated disk.
 pub(super) fn build_log(config: LogConfig, groups: &Groups) -> Disk {
     let mut disk = Disk::default();
     for step in LogBuilder::new(config, groups.clone()) {
@@ -23,7 +22,7 @@ pub(super) fn build_log(config: LogConfig, groups: &Groups) -> Disk {
                 assert!(disk.files.insert(segment, bytes).is_none(), "{segment} exists");
             }
             BuildStep::Write(write) => {
-                disk.in_flight.push(write);
+                disk.pending_writes.push(write);
                 disk.complete(0);
             }
         }
@@ -31,17 +30,17 @@ pub(super) fn build_log(config: LogConfig, groups: &Groups) -> Disk {
     disk
 }
 
-fn entry(index: u64, bytes: usize) -> EntryRecord {
+fn make_entry(index: u64, bytes: usize) -> EntryRecord {
     let payload = Bytes::copy_of(&vec![u8::try_from(index % 251).unwrap(); bytes]);
     EntryRecord { term: Term(7), index: Index(index), timestamp: WallTime(index), kind: 1, payload }
 }
 
 /// Returns sample groups that cover every state that recovery can produce.
-fn groups() -> Groups {
+fn sample_groups() -> Groups {
     let hard_state = Some(HardStateRecord { term: Term(9), vote: Some(NodeId(3)) });
     let reset = |index| Some(SnapshotMark { index: Index(index), term: Term(4) });
     let entries = |range: std::ops::RangeInclusive<u64>, bytes| {
-        range.map(|index| entry(index, bytes)).collect::<Vec<_>>()
+        range.map(|index| make_entry(index, bytes)).collect::<Vec<_>>()
     };
     let doubt = |retired: bool| {
         let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
@@ -73,35 +72,35 @@ fn groups() -> Groups {
 #[test]
 fn rebuilding_preserves_groups_for_any_segment_size() {
     for blocks in [16, 40, 1_000] {
-        let config = config(blocks);
-        let disk = build_log(config, &groups());
+        let config = test_config(blocks);
+        let disk = build_log(config, &sample_groups());
         let recovered = disk.recover(&config).expect("an undamaged log");
-        assert_eq!(recovered.groups, groups(), "{blocks} blocks a segment");
+        assert_eq!(recovered.groups, sample_groups(), "{blocks} blocks a segment");
         assert_eq!(recovered.torn_bytes, 0);
 
         let mut log = Log::resume(config, recovered.state);
         assert!(!log.needs_closing_batch(), "nothing is in doubt");
         let (mut disk, mut writes) = (disk, Vec::new());
         disk.create_segments(&mut log, config.segment_bytes);
-        log.stage_entry(GroupId(3), entry(152, 5));
+        log.stage_entry(GroupId(3), make_entry(152, 5));
         log.seal_batch(&mut writes).expect("a segment is ready");
         disk.perform_writes(&mut log, &mut writes);
         let groups = disk.recover(&config).expect("an undamaged log").groups;
-        assert_eq!(groups[&GroupId(3)].entries.last(), Some(&entry(152, 5)), "it goes on");
+        assert_eq!(groups[&GroupId(3)].entries.last(), Some(&make_entry(152, 5)), "it goes on");
     }
 }
 
 #[test]
 fn building_a_log_without_groups_creates_no_files() {
-    assert!(build_log(config(16), &Groups::new()).files.is_empty());
+    assert!(build_log(test_config(16), &Groups::new()).files.is_empty());
 }
 
 #[test]
 fn damage_anywhere_in_a_rebuilt_log_is_reported() {
-    let config = config(40);
-    let good = build_log(config, &groups());
+    let config = test_config(40);
+    let good = build_log(config, &sample_groups());
     for (&segment, bytes) in &good.files {
-        // Every header and every batch begins a block; the last batch is the one without records.
+        // Damage each written block, since each starts a header or a batch. Skip the last batch, which has no records.
         let written = |block: &usize| bytes[*block..*block + BLOCK].iter().any(|&byte| byte != 0);
         let mut blocks: Vec<_> = (0..bytes.len()).step_by(BLOCK).filter(written).collect();
         if segment == SegmentId(u32::try_from(good.files.len()).unwrap() - 1) {
@@ -122,11 +121,11 @@ fn damage_anywhere_in_a_rebuilt_log_is_reported() {
 
 #[test]
 fn the_longest_entry_fits_the_smallest_segment_beside_very_many_groups() {
-    let config = config(SEGMENT_BYTES_MIN / BLOCK as u64);
+    let config = test_config(SEGMENT_BYTES_MIN / BLOCK as u64);
     // A group that has left takes three records in every preamble: hard state, retirement and `LossRecord`.
-    let left = groups().into_values().find(|found| found.retired).unwrap();
+    let left = sample_groups().into_values().find(|found| found.retired).unwrap();
     let mut groups: Groups = (0..100_000).map(|number| (GroupId(number), left.clone())).collect();
-    let entries = vec![entry(1, PEER_FRAME_BODY_MAX), entry(2, PEER_FRAME_BODY_MAX)];
+    let entries = vec![make_entry(1, PEER_FRAME_BODY_MAX), make_entry(2, PEER_FRAME_BODY_MAX)];
     groups.insert(GroupId(100_000), RecoveredGroup { entries, ..RecoveredGroup::default() });
     let writes = LogBuilder::new(config, groups).filter_map(|step| match step {
         BuildStep::Write(write) if write.bytes.len() > PEER_FRAME_BODY_MAX => Some(write),

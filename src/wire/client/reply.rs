@@ -11,7 +11,7 @@ use super::{Answer, Outcome, Status};
 use crate::WireError;
 use crate::error::check_count;
 use crate::flat::{Field, FlatTable, append_flat};
-use crate::frame::{Frame, FrameKind, HEADER};
+use crate::frame::{Frame, FrameKind, HEADER_LEN};
 use crate::generated::client as schema;
 use crate::map::SlotRun;
 
@@ -46,7 +46,7 @@ pub struct ReplyHead {
 #[derive(Default)]
 pub struct ReplyBuilder {
     /// The encoded answers; at most `FRAME_COMMANDS_MAX`.
-    answers: Vec<Row>,
+    answers: Vec<EncodedAnswer>,
     /// The values read, one after another: at most `REPLY_VALUES_MAX` bytes.
     data: Vec<u8>,
     notes: Vec<u8>,
@@ -186,7 +186,7 @@ impl ReplyBuilder {
             detail,
             unless_empty(!has_notes, Field::bytes(&self.notes)),
         ];
-        let body_start = out.len() + HEADER;
+        let body_start = out.len() + HEADER_LEN;
         append_flat(FrameKind::Reply, &fields, out);
         // An oversized reply would loop forever: the client would drop the connection, retry, and get it again.
         let length = out.len() - body_start;
@@ -203,8 +203,7 @@ fn take_buffer<T>(buffer: &mut Vec<T>) -> Vec<T> {
     mem::replace(buffer, Vec::with_capacity(buffer.capacity().min(2 * buffer.len())))
 }
 
-/// An encoded `schema::Answer`.
-type Row = [u8; size_of::<schema::Answer>()];
+type EncodedAnswer = [u8; size_of::<schema::Answer>()];
 
 /// Truncates `text` to `DETAIL_MAX` bytes, at a character boundary.
 fn truncate_detail(text: &str) -> &str {
@@ -215,7 +214,7 @@ fn truncate_detail(text: &str) -> &str {
 #[derive(Debug)]
 pub struct OwnedReply {
     head: ReplyHead,
-    answers: Vec<Row>,
+    answers: Vec<EncodedAnswer>,
     data: Vec<u8>,
     notes: Vec<u8>,
 }
@@ -234,7 +233,9 @@ impl OwnedReply {
 
     /// Returns the bytes of memory that the reply takes.
     pub fn size(&self) -> usize {
-        size_of::<Self>() + self.answers.capacity() * size_of::<Row>() + self.data.capacity()
+        size_of::<Self>()
+            + self.answers.capacity() * size_of::<EncodedAnswer>()
+            + self.data.capacity()
     }
 }
 
@@ -248,7 +249,7 @@ pub struct ReplyView<'a> {
     /// The encoded events of the frame's scripts (`schema/scripts.md`).
     pub notes: &'a [u8],
     /// The encoded answers; at most `FRAME_COMMANDS_MAX`.
-    answers: &'a [Row],
+    answers: &'a [EncodedAnswer],
     /// The concatenated values of the answers.
     data: &'a [u8],
 }
@@ -266,7 +267,7 @@ impl<'a> ReplyView<'a> {
 
     /// Returns the group to use for `slot` instead, if this is a rejection for lack of capacity that names one.
     pub fn redirect_for(&self, slot: Slot) -> Option<GroupId> {
-        let is_before = |row: &Row| schema::Answer(*row).index() < slot.number().into();
+        let is_before = |row: &EncodedAnswer| schema::Answer(*row).index() < slot.number().into();
         let run = schema::Answer(*self.answers.get(self.answers.partition_point(is_before))?);
         let group = u32::try_from(run.number()).ok().map(GroupId);
         group.filter(|_| run.position() <= slot.number().into())
@@ -287,7 +288,7 @@ impl<'a> ReplyView<'a> {
 #[derive(Clone, Debug)]
 pub struct Answers<'a> {
     /// The remaining answers.
-    rows: slice::Iter<'a, Row>,
+    rows: slice::Iter<'a, EncodedAnswer>,
     /// The concatenated values of the remaining answers.
     data: &'a [u8],
 }
@@ -315,7 +316,7 @@ impl ExactSizeIterator for Answers<'_> {}
 /// # Errors
 /// If the frame is no reply, or breaks the schema or a limit.
 pub fn parse_reply<'a>(frame: &Frame<'a>) -> Result<ReplyView<'a>, WireError> {
-    let reply = FlatTable::root(frame.body_of(FrameKind::Reply)?)?;
+    let reply = FlatTable::root(frame.body_of_kind(FrameKind::Reply)?)?;
     let answers = reply.vector(schema::Reply::VT_ANSWERS)?.unwrap_or_default();
     let data = reply.vector::<1>(schema::Reply::VT_DATA)?.unwrap_or_default().as_flattened();
     check_answers(answers, data)?;
@@ -338,7 +339,7 @@ pub fn parse_reply<'a>(frame: &Frame<'a>) -> Result<ReplyView<'a>, WireError> {
     })
 }
 
-fn check_answers(answers: &[Row], data: &[u8]) -> Result<(), WireError> {
+fn check_answers(answers: &[EncodedAnswer], data: &[u8]) -> Result<(), WireError> {
     check_count("answers", answers.len(), FRAME_COMMANDS_MAX)?;
     let lengths = answers.iter().map(|&row| schema::Answer(row).value_length() as usize);
     let (claimed, present) = (lengths.sum(), data.len());

@@ -17,10 +17,10 @@ pub const EXPECT_ABSENT: u8 = 1;
 pub const BY_SLOT: u8 = 2;
 
 /// Operation flag: the operation is deferred unless the group has run the previous one (`schema/across.md`).
-pub const FOLLOWS: u8 = 4;
+pub const ORDERED: u8 = 4;
 
 /// Operation flag: the operation may overtake earlier ones that wait for a lock.
-pub const APART: u8 = 8;
+pub const FLAG_MAY_OVERTAKE: u8 = 8;
 
 /// A client's frame after its handshake.
 #[derive(Clone, Copy, Debug)]
@@ -55,8 +55,8 @@ pub enum Request<'a> {
 }
 
 impl Request<'_> {
-    /// Returns the request's ID and group, like [`route`].
-    pub const fn route(&self) -> (u64, GroupId) {
+    /// Returns the request's ID and group, like [`peek_route`].
+    pub const fn id_and_group(&self) -> (u64, GroupId) {
         match *self {
             Self::Write(WriteBatch { request, group, .. })
             | Self::Read(ReadBatch { request, group, .. })
@@ -271,7 +271,6 @@ impl<'a> Operations<'a> {
     }
 }
 
-/// An encoded `schema::Operation`.
 pub(super) type EncodedOperation = [u8; size_of::<schema::Operation>()];
 
 /// A frame's command headers and data, with validated lengths.
@@ -291,7 +290,7 @@ impl<'a> Batch<'a> {
     ) -> Result<Self, WireError> {
         let (count, max) = (rows.len(), FRAME_COMMANDS_MAX);
         if count > max {
-            return Err(WireError::TooMany { what: "commands", count, max });
+            return Err(WireError::TooManyItems { what: "commands", count, max });
         }
         let mut claimed = 0;
         for (position, &row) in rows.iter().enumerate() {
@@ -319,7 +318,7 @@ fn checked_length(position: usize, row: &schema::Operation) -> Result<usize, Wir
         if (min..=max).contains(&length) {
             return Ok(());
         }
-        Err(WireError::Length { position, what, length, min, max })
+        Err(WireError::BadLength { position, what, length, min, max })
     };
     limited("key", key, 1, KEY_MAX)?;
     let is_call = row.kind() == OperationKind::Call.number();
@@ -366,7 +365,7 @@ pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
         FrameKind::Write => parse_write_batch(frame.body).map(Request::Write),
         FrameKind::Read => parse_read_batch(frame.body).map(Request::Read),
         FrameKind::OpenSession => {
-            let (request, group) = route(frame)?;
+            let (request, group) = peek_route(frame)?;
             let open = FlatTable::root(frame.body)?;
             let owner = SessionOwner::from_words([
                 open.u64(schema::OpenSession::VT_NODE)?,
@@ -376,12 +375,12 @@ pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
             Ok(Request::OpenSession { request, group, owner })
         }
         FrameKind::CloseSession => {
-            let (request, group) = route(frame)?;
+            let (request, group) = peek_route(frame)?;
             let close = FlatTable::root(frame.body)?;
             let session = SessionId(close.u64(schema::CloseSession::VT_SESSION)?);
             Ok(Request::CloseSession { request, group, session })
         }
-        FrameKind::MapRequest => Ok(Request::Map { request: route(frame)?.0 }),
+        FrameKind::MapRequest => Ok(Request::Map { request: peek_route(frame)?.0 }),
         other => Err(WireError::UnexpectedKind(other)),
     }
 }
@@ -423,7 +422,7 @@ fn parse_read_batch(body: &[u8]) -> Result<ReadBatch<'_>, WireError> {
 /// # Errors
 /// If the frame is no request or its structure is broken; `parse_request` may still fail where this
 /// succeeds.
-pub fn route(frame: &Frame<'_>) -> Result<(u64, GroupId), WireError> {
+pub fn peek_route(frame: &Frame<'_>) -> Result<(u64, GroupId), WireError> {
     let (request, group) = match frame.kind {
         FrameKind::Write => (schema::Write::VT_REQUEST, Some(schema::Write::VT_GROUP)),
         FrameKind::Read => (schema::Read::VT_REQUEST, Some(schema::Read::VT_GROUP)),

@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, Sequence, SessionId, SessionOwner};
 use super::request::EncodedOperation;
 use super::{Operation, OperationKind};
 use crate::flat::{Field, append_flat, write_prefix};
-use crate::frame::{FrameKind, HEADER, add_checksums, finish_frame};
+use crate::frame::{FrameKind, HEADER_LEN, add_checksums, finish_frame};
 use crate::generated::client as schema;
 
 /// Collects commands and encodes them as one frame. It does not allocate when it is reused.
@@ -26,7 +26,7 @@ pub struct RequestBuilder {
     /// The bytes reserved for the frame's prefix: a multiple of eight that grows on demand, and halves when mostly unused.
     headroom: usize,
     /// Scratch space for the part of the frame before the commands' data.
-    prefix: Vec<u8>,
+    prefix_buffer: Vec<u8>,
     /// Whether the commands are all-or-nothing. `clear` resets it.
     atomic: bool,
 }
@@ -35,7 +35,6 @@ pub struct RequestBuilder {
 #[derive(Debug, Default)]
 pub struct SealedRequest {
     buffer: Vec<u8>,
-    /// The offset of the frame in `buffer`.
     start: usize,
     has_checksums: bool,
 }
@@ -170,7 +169,7 @@ impl RequestBuilder {
     /// Appends a `Read` frame to `out`. The builder keeps the commands until `clear`.
     pub fn encode_read(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
         let data = Field::bytes(&self.buffer[self.headroom..]);
-        self.append(FrameKind::Read, &read_fields(request, group, &self.rows, data), out);
+        self.append(FrameKind::Read, &read_request_fields(request, group, &self.rows, data), out);
     }
 
     /// Finishes the frame in place: a `Write` if `session` (with its lowest awaited sequence) is given, or else a
@@ -189,25 +188,28 @@ impl RequestBuilder {
         let kind = if let Some(session) = session {
             write_prefix(
                 &write_fields(request, group, session, self.atomic, &self.rows, data),
-                &mut self.prefix,
+                &mut self.prefix_buffer,
             );
             FrameKind::Write
         } else {
-            write_prefix(&read_fields(request, group, &self.rows, data), &mut self.prefix);
+            write_prefix(
+                &read_request_fields(request, group, &self.rows, data),
+                &mut self.prefix_buffer,
+            );
             FrameKind::Read
         };
-        if self.prefix.len() > self.headroom {
-            let more = self.prefix.len().next_power_of_two() - self.headroom;
+        if self.prefix_buffer.len() > self.headroom {
+            let more = self.prefix_buffer.len().next_power_of_two() - self.headroom;
             self.buffer.splice(..0, iter::repeat_n(0, more));
             self.headroom += more;
         }
-        let (start, data_length) = (self.headroom - self.prefix.len(), self.data_len());
+        let (start, data_length) = (self.headroom - self.prefix_buffer.len(), self.data_len());
         let mut buffer = mem::replace(&mut self.buffer, spare.buffer);
-        buffer[start..self.headroom].copy_from_slice(&self.prefix);
+        buffer[start..self.headroom].copy_from_slice(&self.prefix_buffer);
         buffer.push(0);
         finish_frame(kind, &mut buffer, start);
         self.check_overhead(buffer.len() - start - data_length);
-        if self.prefix.len() * 16 < self.headroom {
+        if self.prefix_buffer.len() * 16 < self.headroom {
             self.headroom /= 2;
         }
         self.clear();
@@ -229,7 +231,7 @@ impl RequestBuilder {
 
     /// Asserts the overhead that `fits_frame` assumes, because a server closes the connection after an oversized frame.
     fn check_overhead(&self, frame_without_data: usize) {
-        let overhead = frame_without_data - HEADER - size_of_val(&self.rows[..]);
+        let overhead = frame_without_data - HEADER_LEN - size_of_val(&self.rows[..]);
         assert!(overhead <= BODY_OVERHEAD, "{overhead} bytes beside the commands of a frame");
     }
 }
@@ -255,7 +257,7 @@ const fn write_fields<'a>(
 }
 
 #[inline]
-const fn read_fields<'a>(
+const fn read_request_fields<'a>(
     request: u64,
     group: GroupId,
     rows: &'a [EncodedOperation],

@@ -7,7 +7,7 @@ use crate::frame::{Frame, FrameEncoder, FrameKind};
 use crate::generated::client as schema;
 use crate::tests::{encoded, sole_frame};
 
-const HEAD: ReplyHead = ReplyHead {
+const REPLY_HEAD: ReplyHead = ReplyHead {
     request: 1,
     group: GroupId(2),
     outcome: Outcome::Ok,
@@ -16,7 +16,7 @@ const HEAD: ReplyHead = ReplyHead {
     epoch: 3,
 };
 
-const ANSWER: Answer = Answer { status: Status::Ok, number: 0, index: Index(1), position: 0 };
+const OK_ANSWER: Answer = Answer { status: Status::Ok, number: 0, index: Index(1), position: 0 };
 
 /// An arbitrary command that owns its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Command {
     }
 }
 
-fn write_of<'a>(frame: &Frame<'a>) -> WriteBatch<'a> {
+fn parse_write<'a>(frame: &Frame<'a>) -> WriteBatch<'a> {
     let Ok(Request::Write(batch)) = parse_request(frame) else { panic!("no write") };
     batch
 }
@@ -71,17 +71,16 @@ fn writes_arrive_as_they_were_sent() {
         let lowest = Sequence(random.u64(..));
         let buffer = encoded(|out| builder.encode_write(request, group, session, lowest, out));
         let frame = sole_frame(&buffer);
-        let batch = write_of(&frame);
+        let batch = parse_write(&frame);
         assert_eq!((batch.request, batch.group, batch.session), (request, group, session));
         assert_eq!((batch.lowest_awaited, batch.len()), (lowest, commands.len()));
         assert!(!batch.atomic);
         assert!(batch.operations().eq(commands.iter().map(Command::operation)));
-        assert_eq!(route(&frame), Ok((request, group)));
+        assert_eq!(peek_route(&frame), Ok((request, group)));
     }
 }
 
-/// Encodes an atomic batch that puts `keys` with these `sequences`.
-fn atomic(keys: &[&[u8]], sequences: &[u64]) -> AlignedBuf {
+fn encode_atomic_batch(keys: &[&[u8]], sequences: &[u64]) -> AlignedBuf {
     let mut builder = RequestBuilder::new();
     for (&key, &sequence) in keys.iter().zip(sequences) {
         let (sequence, kind) = (Sequence(sequence), OperationKind::Put);
@@ -95,14 +94,14 @@ fn atomic(keys: &[&[u8]], sequences: &[u64]) -> AlignedBuf {
 fn an_atomic_batch_has_one_slot_and_no_gaps() {
     let refusal = |buffer: &AlignedBuf| parse_request(&sole_frame(buffer)).err();
     let tagged: [&[u8]; 3] = [b"{t}a", b"{t}b", b"{t}a"];
-    assert!(write_of(&sole_frame(&atomic(&tagged, &[7, 8, 9]))).atomic);
-    assert_eq!(refusal(&atomic(&[], &[])), None);
-    assert_eq!(refusal(&atomic(&[b"k", b"k"], &[0, 1])), None);
+    assert!(parse_write(&sole_frame(&encode_atomic_batch(&tagged, &[7, 8, 9]))).atomic);
+    assert_eq!(refusal(&encode_atomic_batch(&[], &[])), None);
+    assert_eq!(refusal(&encode_atomic_batch(&[b"k", b"k"], &[0, 1])), None);
     let gap = |position| Some(WireError::SequenceGap { position });
-    assert_eq!(refusal(&atomic(&tagged, &[7, 8, 10])), gap(2));
-    assert_eq!(refusal(&atomic(&tagged, &[7, 7, 8])), gap(1));
-    assert_eq!(refusal(&atomic(&tagged, &[u64::MAX, 0, 1])), gap(1));
-    let crossing = atomic(&[b"{t}a", b"{t}b", b"{u}a"], &[7, 8, 9]);
+    assert_eq!(refusal(&encode_atomic_batch(&tagged, &[7, 8, 10])), gap(2));
+    assert_eq!(refusal(&encode_atomic_batch(&tagged, &[7, 7, 8])), gap(1));
+    assert_eq!(refusal(&encode_atomic_batch(&tagged, &[u64::MAX, 0, 1])), gap(1));
+    let crossing = encode_atomic_batch(&[b"{t}a", b"{t}b", b"{u}a"], &[7, 8, 9]);
     assert_eq!(refusal(&crossing), Some(WireError::CrossSlot { position: 2 }));
 }
 
@@ -132,7 +131,7 @@ fn a_frame_without_the_flag_is_not_atomic() {
         builder.encode_write(1, GroupId(2), SessionId(3), Sequence(4), out);
     });
     let [before, now] =
-        [&before, &now].map(|buffer| format!("{:?}", write_of(&sole_frame(buffer))));
+        [&before, &now].map(|buffer| format!("{:?}", parse_write(&sole_frame(buffer))));
     assert!(now.contains("atomic: false"), "{now}");
     assert_eq!(now, before);
 }
@@ -144,7 +143,7 @@ fn reads_arrive_as_they_were_sent() {
     builder.push_get(b"two");
     let buffer = encoded(|out| builder.encode_read(9, GroupId(4), out));
     let frame = sole_frame(&buffer);
-    assert_eq!(route(&frame), Ok((9, GroupId(4))));
+    assert_eq!(peek_route(&frame), Ok((9, GroupId(4))));
     let Ok(Request::Read(batch)) = parse_request(&frame) else { panic!("no read") };
     assert!(batch.operations().map(|operation| operation.key).eq([&b"one"[..], b"two"]));
     assert!(batch.operations().all(|operation| operation.kind == OperationKind::Get));
@@ -171,7 +170,7 @@ fn session_and_map_requests_round_trip() {
         "CloseSession { request: 2, group: GroupId(7), session: SessionId(8) }"
     );
     assert_eq!(read(&map), "Map { request: 3 }");
-    let routes = [&open, &close, &map].map(|frame| route(frame).expect("a route"));
+    let routes = [&open, &close, &map].map(|frame| peek_route(frame).expect("a route"));
     assert_eq!(routes, [(1, group), (2, group), (3, GroupId(0))]);
 }
 
@@ -193,7 +192,6 @@ fn a_write_among_reads_is_refused_and_an_unknown_command_is_not() {
     }
 }
 
-/// Encodes a `Write` frame from unvalidated command headers and data.
 fn unvalidated_write(rows: &[schema::Operation], data: &[u8]) -> AlignedBuf {
     let mut encoder = FrameEncoder::default();
     let data = Some(encoder.bytes(data));
@@ -203,7 +201,7 @@ fn unvalidated_write(rows: &[schema::Operation], data: &[u8]) -> AlignedBuf {
     encoded(|out| encoder.finish(FrameKind::Write, root, out))
 }
 
-fn row(key: u16, value: u32, expected: u32) -> schema::Operation {
+fn operation_row(key: u16, value: u32, expected: u32) -> schema::Operation {
     schema::Operation::new(1, value, expected, key, 1, 0, 0)
 }
 
@@ -214,32 +212,34 @@ fn parse_error(rows: &[schema::Operation], data: &[u8]) -> String {
 
 #[test]
 fn inconsistent_lengths_are_rejected() {
-    assert!(parse_request(&sole_frame(&unvalidated_write(&[row(1, 1, 1)], b"kve"))).is_ok());
+    assert!(
+        parse_request(&sole_frame(&unvalidated_write(&[operation_row(1, 1, 1)], b"kve"))).is_ok()
+    );
     assert_eq!(
-        parse_error(&[row(1, 1, 1)], b"kv"),
+        parse_error(&[operation_row(1, 1, 1)], b"kv"),
         "the lengths in the frame add up to 3 bytes, but it holds 2"
     );
     assert_eq!(
-        parse_error(&[row(1, 1, 1)], b"kvex"),
+        parse_error(&[operation_row(1, 1, 1)], b"kvex"),
         "the lengths in the frame add up to 3 bytes, but it holds 4"
     );
     assert_eq!(
-        parse_error(&[row(1, 0, 0), row(0, 0, 0)], b"k"),
+        parse_error(&[operation_row(1, 0, 0), operation_row(0, 0, 0)], b"k"),
         "command 1 of the frame: its key has 0 bytes; 1 to 16384 are accepted"
     );
     assert_eq!(
-        parse_error(&[row(16_385, 0, 0)], &vec![0; 16_385]),
+        parse_error(&[operation_row(16_385, 0, 0)], &vec![0; 16_385]),
         "command 0 of the frame: its key has 16385 bytes; 1 to 16384 are accepted"
     );
     assert_eq!(
-        parse_error(&[row(1, u32::MAX, 0)], b"k"),
+        parse_error(&[operation_row(1, u32::MAX, 0)], b"k"),
         "command 0 of the frame: its value has 4294967295 bytes; 0 to 1048576 are accepted"
     );
     assert_eq!(
-        parse_error(&[row(1, 0, 1_048_577)], b"k"),
+        parse_error(&[operation_row(1, 0, 1_048_577)], b"k"),
         "command 0 of the frame: its expected value has 1048577 bytes; 0 to 1048576 are accepted"
     );
-    let many = vec![row(1, 0, 0); FRAME_COMMANDS_MAX + 1];
+    let many = vec![operation_row(1, 0, 0); FRAME_COMMANDS_MAX + 1];
     assert_eq!(
         parse_error(&many, &vec![b'k'; FRAME_COMMANDS_MAX + 1]),
         "16385 commands in one frame; at most 16384 are accepted"
@@ -280,7 +280,7 @@ fn a_full_frame_passes_and_nothing_fits_after_it() {
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= CLIENT_FRAME_BODY_MAX, "{}", frame.body.len());
     assert!(frame.body.len() > CLIENT_FRAME_BODY_MAX - 200, "{}", frame.body.len());
-    assert_eq!(write_of(&frame).len(), builder.len());
+    assert_eq!(parse_write(&frame).len(), builder.len());
 }
 
 #[test]
@@ -328,9 +328,9 @@ fn replies_arrive_as_they_were_sent() {
 
 #[test]
 fn a_refusal_says_why_and_drops_the_answers() {
-    let head = ReplyHead { outcome: Outcome::NotLeader, leader: NodeId(3), ..HEAD };
+    let head = ReplyHead { outcome: Outcome::NotLeader, leader: NodeId(3), ..REPLY_HEAD };
     let mut builder = ReplyBuilder::new();
-    builder.push(ANSWER, Some(b"value"));
+    builder.push(OK_ANSWER, Some(b"value"));
     let long = "ü".repeat(2_000);
     for (detail, read) in [(None, ""), (Some("why"), "why"), (Some(&*long), &long[..1024])] {
         let buffer = encoded(|out| builder.encode_refusal(&head, detail, out));
@@ -345,13 +345,13 @@ fn values_that_do_not_fit_a_reply_are_asked_for_again() {
     let mut builder = ReplyBuilder::new();
     let value = vec![7; VALUE_MAX];
     for _ in 0..5 {
-        builder.push(ANSWER, Some(&value));
+        builder.push(OK_ANSWER, Some(&value));
     }
-    builder.push(ANSWER, Some(b"small enough"));
+    builder.push(OK_ANSWER, Some(b"small enough"));
     while builder.len() < FRAME_COMMANDS_MAX {
-        builder.push(ANSWER, None);
+        builder.push(OK_ANSWER, None);
     }
-    let buffer = encoded(|out| builder.encode(&HEAD, out));
+    let buffer = encoded(|out| builder.encode(&REPLY_HEAD, out));
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= CLIENT_FRAME_BODY_MAX, "{}", frame.body.len());
     let reply = parse_reply(&frame).expect("a reply");
@@ -365,19 +365,19 @@ fn values_that_do_not_fit_a_reply_are_asked_for_again() {
 fn a_write_whose_reply_does_not_fit_is_not_asked_for_again() {
     let mut builder = ReplyBuilder::new();
     for _ in 0..4 {
-        builder.push_write(ANSWER, Some(&vec![7; VALUE_MAX]));
+        builder.push_write(OK_ANSWER, Some(&vec![7; VALUE_MAX]));
     }
-    let buffer = encoded(|out| builder.encode(&HEAD, out));
+    let buffer = encoded(|out| builder.encode(&REPLY_HEAD, out));
     let reply = parse_reply(&sole_frame(&buffer)).expect("a reply");
     let statuses: Vec<Status> = reply.answers().map(|(answer, _)| answer.status).collect();
-    assert_eq!(statuses, [ANSWER.status, ANSWER.status, ANSWER.status, Status::Forgotten]);
+    assert_eq!(statuses, [OK_ANSWER.status, OK_ANSWER.status, OK_ANSWER.status, Status::Forgotten]);
 }
 
 #[test]
 fn a_reply_with_inconsistent_lengths_is_rejected() {
     let mut encoder = FrameEncoder::default();
     let body = encoder.body();
-    let answers = [ANSWER.to_schema(4), ANSWER.to_schema(1 << 20)];
+    let answers = [OK_ANSWER.to_schema(4), OK_ANSWER.to_schema(1 << 20)];
     let args = schema::ReplyArgs {
         answers: Some(body.create_vector(&answers)),
         data: Some(body.create_vector(b"four")),
@@ -440,13 +440,13 @@ fn an_owned_reply_matches_its_encoded_frame() {
     for values in [&[&b"one"[..], b"", b"three"][..], &[], &[b""]] {
         let fill = |builder: &mut ReplyBuilder| {
             for value in values {
-                builder.push(ANSWER, Some(value));
+                builder.push(OK_ANSWER, Some(value));
             }
         };
         fill(&mut builder);
-        let owned = builder.take(&HEAD);
+        let owned = builder.take(&REPLY_HEAD);
         fill(&mut builder);
-        let frame = encoded(|out| builder.encode(&HEAD, out));
+        let frame = encoded(|out| builder.encode(&REPLY_HEAD, out));
         let parsed = parse_reply(&sole_frame(&frame)).expect("a reply");
         assert_eq!(format!("{:?}", owned.view()), format!("{parsed:?}"));
         assert_eq!(owned.into_values(), values.concat());

@@ -3,7 +3,7 @@
 use flatbuffers::{FlatBufferBuilder, Vector, WIPOffset};
 use sunstar_base::checksum::crc32c;
 
-use super::{ALIGNMENT, FrameKind, HEADER, HEADER_CHECKSUMMED_BYTES, Header};
+use super::{ALIGNMENT, FrameKind, HEADER_CHECKSUMMED_BYTES, HEADER_LEN, Header};
 
 /// Appends a frame with this body to `out`.
 ///
@@ -12,17 +12,16 @@ use super::{ALIGNMENT, FrameKind, HEADER, HEADER_CHECKSUMMED_BYTES, Header};
 /// # Panics
 /// If `out` ends in the middle of a frame.
 pub fn append_frame(kind: FrameKind, body: &[u8], out: &mut Vec<u8>) {
-    out.reserve(HEADER + body.len().next_multiple_of(ALIGNMENT));
+    out.reserve(HEADER_LEN + body.len().next_multiple_of(ALIGNMENT));
     append_with(kind, out, |out| out.extend_from_slice(body));
 }
 
-/// Appends a frame to `out`, whose body `write` produces.
 pub(crate) fn append_with(kind: FrameKind, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     assert!(start.is_multiple_of(ALIGNMENT), "{start} bytes are not whole frames");
     // Most buffers hold a single small frame, so one allocation is usually enough.
     out.reserve(512);
-    out.extend_from_slice(&[0; HEADER]);
+    out.extend_from_slice(&[0; HEADER_LEN]);
     write(out);
     finish_frame(kind, out, start);
     add_checksums(&mut out[start..]);
@@ -30,15 +29,14 @@ pub(crate) fn append_with(kind: FrameKind, out: &mut Vec<u8>, write: impl FnOnce
 
 /// Pads the frame that reaches from `start` to the end of `out`, and fills in its header but for the checksums.
 pub(crate) fn finish_frame(kind: FrameKind, out: &mut Vec<u8>, start: usize) {
-    let body_start = start + HEADER;
+    let body_start = start + HEADER_LEN;
     let length = out.len() - body_start;
     out.resize(body_start + length.next_multiple_of(ALIGNMENT), 0);
     out[start..body_start].copy_from_slice(&Header::encode(kind, length));
 }
 
-/// Fills in the checksums of a finished frame.
 pub(crate) fn add_checksums(frame: &mut [u8]) {
-    let (header, padded) = frame.split_at_mut(HEADER);
+    let (header, padded) = frame.split_at_mut(HEADER_LEN);
     header[8..HEADER_CHECKSUMMED_BYTES].copy_from_slice(&crc32c(padded).to_le_bytes());
     let own_crc = crc32c(&header[..HEADER_CHECKSUMMED_BYTES]);
     header[HEADER_CHECKSUMMED_BYTES..].copy_from_slice(&own_crc.to_le_bytes());
@@ -69,7 +67,6 @@ impl FrameEncoder {
         WIPOffset::new(self.body.create_byte_string(bytes).value())
     }
 
-    /// Bytes of the body so far.
     pub(crate) fn body_length(&self) -> usize {
         self.body.unfinished_data().len()
     }

@@ -2,7 +2,7 @@ use sunstar_base::AlignedBuf;
 
 use super::*;
 
-fn frame(kind: FrameKind, body: &[u8]) -> AlignedBuf {
+fn encode_frame(kind: FrameKind, body: &[u8]) -> AlignedBuf {
     let mut out = Vec::new();
     append_frame(kind, body, &mut out);
     AlignedBuf::copy_of(&out)
@@ -10,16 +10,16 @@ fn frame(kind: FrameKind, body: &[u8]) -> AlignedBuf {
 
 /// Returns a frame with a modified header and a recomputed header checksum.
 fn edit_header(change: impl FnOnce(&mut [u8])) -> AlignedBuf {
-    let mut frame = frame(FrameKind::Ping, b"body");
+    let mut frame = encode_frame(FrameKind::Ping, b"body");
     change(frame.as_mut_slice());
     let crc = crc32c(&frame[..HEADER_CHECKSUMMED_BYTES]);
-    frame.as_mut_slice()[HEADER_CHECKSUMMED_BYTES..HEADER].copy_from_slice(&crc.to_le_bytes());
+    frame.as_mut_slice()[HEADER_CHECKSUMMED_BYTES..HEADER_LEN].copy_from_slice(&crc.to_le_bytes());
     frame
 }
 
 #[test]
 fn the_bytes_are_those_of_the_schema() {
-    let frame = frame(FrameKind::Pong, b"123456789");
+    let frame = encode_frame(FrameKind::Pong, b"123456789");
     let expected: [&[u8]; 6] = [
         &[9, 0, 0, 0],
         &[36, 1, 0, 0],
@@ -43,11 +43,11 @@ fn consecutive_frames_are_scanned() {
     assert!(trusted_frames(&buffer).map(|frame| frame.body).eq(bodies));
     let mut rest = &buffer[..];
     for body in bodies {
-        let Ok(Scan::Frame(frame)) = scan(rest, 9) else { panic!("a frame") };
+        let Ok(Scanned::Frame(frame)) = scan(rest, 9) else { panic!("a frame") };
         assert_eq!((frame.kind, frame.body), (FrameKind::Write, body));
         rest = &rest[frame.bytes.len()..];
     }
-    assert_eq!(scan(rest, 9), Ok(Scan::Incomplete { needed: HEADER }));
+    assert_eq!(scan(rest, 9), Ok(Scanned::Incomplete { needed: HEADER_LEN }));
     assert_eq!(scan_trusted(rest), None);
 }
 
@@ -69,7 +69,7 @@ fn each_refusal_names_its_cause() {
         (edit_header(|bytes| bytes[4] = 99), FrameError::UnknownKind(99)),
         (edit_header(|bytes| bytes[7] = 1), FrameError::BadHeader),
         (edit_header(|bytes| bytes[0] = 101), FrameError::TooLarge { length: 101, max: 100 }),
-        (edit_header(|bytes| bytes[HEADER + 5] = 1), FrameError::BadChecksum),
+        (edit_header(|bytes| bytes[HEADER_LEN + 5] = 1), FrameError::BadChecksum),
     ];
     for (bytes, error) in cases {
         assert_eq!(scan(&bytes, 100), Err(error), "{error}");
@@ -78,16 +78,16 @@ fn each_refusal_names_its_cause() {
 
 #[test]
 fn an_oversized_frame_is_refused_by_its_header_alone() {
-    let frame = frame(FrameKind::Write, &[7; 101]);
-    let header = AlignedBuf::copy_of(&frame[..HEADER]);
+    let frame = encode_frame(FrameKind::Write, &[7; 101]);
+    let header = AlignedBuf::copy_of(&frame[..HEADER_LEN]);
     assert_eq!(scan(&header, 100), Err(FrameError::TooLarge { length: 101, max: 100 }));
-    assert_eq!(scan(&header, 101), Ok(Scan::Incomplete { needed: frame.len() }));
+    assert_eq!(scan(&header, 101), Ok(Scanned::Incomplete { needed: frame.len() }));
 }
 
 #[test]
 fn a_misaligned_buffer_is_refused() {
     let mut shifted = AlignedBuf::copy_of(b"x");
-    shifted.extend_from_slice(&frame(FrameKind::Ping, b"body"));
+    shifted.extend_from_slice(&encode_frame(FrameKind::Ping, b"body"));
     assert_eq!(scan(&shifted[1..], 100), Err(FrameError::Misaligned));
 }
 

@@ -19,7 +19,11 @@ fn hellos_arrive_as_they_were_sent() {
             wanted_core: CoreId(random.u16(..)),
             smp: random.u16(..),
             wanted_node: NodeId(random.u64(..)),
-            purpose: if random.bool() { PeerPurpose::Link } else { PeerPurpose::Detector },
+            purpose: if random.bool() {
+                PeerPurpose::ReplicaLink
+            } else {
+                PeerPurpose::FailureDetector
+            },
             epoch: random.u64(..),
             address: random.bool().then(|| "host:7401".to_owned()),
         };
@@ -109,7 +113,7 @@ fn the_handshake_encoding_is_stable() {
         wanted_core: CoreId(3),
         smp: 4,
         wanted_node: NodeId(7),
-        purpose: PeerPurpose::Detector,
+        purpose: PeerPurpose::FailureDetector,
         epoch: 6,
         address: None,
     };

@@ -51,7 +51,7 @@ fn invalid_slot_ranges_are_rejected() {
     for slots in bad {
         let SlotRun { first, last, .. } = *slots.last().expect("at least one");
         let view = ClusterView { slots, ..sample_map() };
-        assert_eq!(round_trip(&view), Err(WireError::SlotRange { first, last }));
+        assert_eq!(round_trip(&view), Err(WireError::BadSlotRange { first, last }));
     }
     let holes = ClusterView { slots: vec![run(1, 2, 2), run(4, 4, 1)], ..sample_map() };
     assert!(round_trip(&holes).is_ok());

@@ -3,7 +3,7 @@
 use sunstar_base::{GroupId, Index, NodeId, Slot};
 use sunstar_placement::SlotInventory;
 
-use super::{Fields, SlotAssignment, parse_groups, parse_holdings, parse_slot, ranges_of};
+use super::{Fields, SlotAssignment, parse_groups, parse_holdings, parse_slot, read_ranges};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::frame::{Frame, FrameKind};
@@ -25,9 +25,9 @@ pub enum Message<'a> {
         /// The shard map epoch of the transition.
         epoch: u64,
         /// The slots that the group gains, with their source groups.
-        gained: Vec<SlotRun>,
+        gained_slots: Vec<SlotRun>,
         /// The slots that the group loses, with their destination groups.
-        lost: Vec<SlotRun>,
+        lost_slots: Vec<SlotRun>,
     },
     /// Informs the destination group that the sender currently serves these slots.
     Offer {
@@ -56,12 +56,12 @@ pub enum Message<'a> {
         /// The log index that identifies this transfer of the slot.
         transfer: Index,
         /// The number of the requested chunk.
-        next: u64,
+        chunk: u64,
         /// The further bytes that the destination has reserved for the slot, in memory and on disk. Older releases send 0.
-        room: u64,
+        quota: u64,
     },
     /// Informs the destination group that the slot is queued. An `Offer` follows when it is ready.
-    Queued {
+    SlotQueued {
         /// The shard map epoch of the migration.
         epoch: u64,
         /// The migrating slot.
@@ -140,9 +140,9 @@ pub enum Message<'a> {
         /// The epoch whose membership the group has adopted.
         members_epoch: u64,
         /// The number of slots that are still migrating in.
-        arriving: u32,
+        incoming: u32,
         /// The number of slots that are still migrating out.
-        leaving: u32,
+        outgoing: u32,
     },
     /// Asks the meta group to record in the shard map a change that an operator made directly to a group.
     DoneByHand {
@@ -184,24 +184,24 @@ pub struct InventoryReport {
 impl Message<'_> {
     /// Appends the message's frame to `out`, which holds whole frames only.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.fields().encode(FrameKind::Movement, out);
+        self.to_wire_fields().encode(FrameKind::Movement, out);
     }
 
-    fn fields(&self) -> Fields<'_> {
+    fn to_wire_fields(&self) -> Fields<'_> {
         use schema::Kind;
         let none = Fields::default();
         match *self {
             Message::TransitionWanted { group, epoch } => {
                 Fields { kind: Kind::TransitionWanted, epoch, group, ..none }
             }
-            Message::Transition { epoch, ref gained, ref lost } => {
+            Message::Transition { epoch, gained_slots: ref gained, lost_slots: ref lost } => {
                 Fields { kind: Kind::Transition, epoch, gained, lost, ..none }
             }
-            Message::Pull { epoch, group, slot, transfer: name, next, room } => {
+            Message::Pull { epoch, group, slot, transfer: name, chunk: next, quota: room } => {
                 Fields { kind: Kind::Pull, epoch, group, slot, name, next, room, ..none }
             }
-            // `Queued` is encoded as a `RoomWanted` for 0 bytes, which is harmless to older releases.
-            Message::Queued { epoch, slot } => {
+            // `SlotQueued` is encoded as a `RoomWanted` for 0 bytes, which is harmless to older releases.
+            Message::SlotQueued { epoch, slot } => {
                 Fields { kind: Kind::RoomWanted, epoch, slot, ..none }
             }
             Message::RoomWanted { epoch, slot, transfer: name, bytes: room } => {
@@ -235,12 +235,18 @@ impl Message<'_> {
             Message::Taken { epoch, ref slots } => {
                 Fields { kind: Kind::Taken, epoch, gained: slots, ..none }
             }
-            Message::Progress { group, epoch, members_epoch, arriving, leaving } => {
+            Message::Progress {
+                group,
+                epoch,
+                members_epoch,
+                incoming: arriving,
+                outgoing: leaving,
+            } => {
                 let (kind, name) = (Kind::Progress, Index(members_epoch));
                 Fields { kind, epoch, group, name, arriving, leaving, ..none }
             }
             Message::Census { round } => Fields { kind: Kind::Census, next: round, ..none },
-            Message::Award(ref award) => award.fields(Kind::Award),
+            Message::Award(ref award) => award.to_wire_fields(Kind::Award),
             Message::Inventory(ref it) => Fields {
                 kind: Kind::Inventory,
                 group: it.group,
@@ -267,44 +273,47 @@ impl Message<'_> {
 /// As for [`parse_order`](super::parse_order).
 pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireError> {
     use schema::Kind;
-    let step = verified_root::<schema::Step<'_>>(frame.body_of(FrameKind::Movement)?)?;
+    let step = verified_root::<schema::Step<'_>>(frame.body_of_kind(FrameKind::Movement)?)?;
     let (epoch, name, slot) = (step.epoch(), Index(step.name()), parse_slot(&step)?);
-    let (group, next) = (GroupId(step.group()), step.next());
+    let (group, chunk) = (GroupId(step.group()), step.next());
     let data = step.data().map_or(&[][..], |data| data.bytes());
     Ok(Some(match step.kind() {
         Kind::TransitionWanted => Message::TransitionWanted { group, epoch },
         Kind::Transition => {
-            let (gained, lost) = (ranges_of(step.gained())?, ranges_of(step.lost())?);
-            Message::Transition { epoch, gained, lost }
+            let (gained_slots, lost_slots) =
+                (read_ranges(step.gained())?, read_ranges(step.lost())?);
+            Message::Transition { epoch, gained_slots, lost_slots }
         }
-        Kind::Pull => Message::Pull { epoch, group, slot, transfer: name, next, room: step.room() },
-        Kind::RoomWanted if step.room() == 0 => Message::Queued { epoch, slot },
+        Kind::Pull => {
+            Message::Pull { epoch, group, slot, transfer: name, chunk, quota: step.room() }
+        }
+        Kind::RoomWanted if step.room() == 0 => Message::SlotQueued { epoch, slot },
         Kind::RoomWanted => Message::RoomWanted { epoch, slot, transfer: name, bytes: step.room() },
         Kind::PieceSent => Message::PieceSent { epoch, slot, transfer: name, bytes: data },
         Kind::ArrivalUnknown => Message::ArrivalUnknown { epoch, slot, transfer_id: name },
-        Kind::TakenAsked => Message::TakenAsked { epoch, group, slots: ranges_of(step.lost())? },
-        Kind::Offer => Message::Offer { epoch, group, slots: ranges_of(step.lost())? },
-        Kind::Refused => Message::Refused { epoch, slots: ranges_of(step.gained())? },
-        Kind::Taken => Message::Taken { epoch, slots: ranges_of(step.gained())? },
+        Kind::TakenAsked => Message::TakenAsked { epoch, group, slots: read_ranges(step.lost())? },
+        Kind::Offer => Message::Offer { epoch, group, slots: read_ranges(step.lost())? },
+        Kind::Refused => Message::Refused { epoch, slots: read_ranges(step.gained())? },
+        Kind::Taken => Message::Taken { epoch, slots: read_ranges(step.gained())? },
         Kind::Progress => Message::Progress {
             group,
             epoch,
             members_epoch: name.0,
-            arriving: step.arriving(),
-            leaving: step.leaving(),
+            incoming: step.arriving(),
+            outgoing: step.leaving(),
         },
         Kind::LinkBroken => {
             Message::LinkBroken { node: NodeId(name.0), unreachable: data.as_chunks().0 }
         }
         Kind::DiskHasRoom => Message::DiskHasRoom { node: NodeId(name.0) },
         Kind::DiskFull => Message::DiskFull { node: NodeId(name.0) },
-        Kind::Census => Message::Census { round: next },
+        Kind::Census => Message::Census { round: chunk },
         Kind::Award => Message::Award(SlotAssignment::decode(&step)?),
         Kind::Inventory => Message::Inventory(InventoryReport {
             group,
             epoch,
             map_epoch: step.room(),
-            round: next,
+            round: chunk,
             halt_index: name,
             lost_groups: parse_groups(&step)?,
             inventory: SlotInventory {

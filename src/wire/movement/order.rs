@@ -2,7 +2,7 @@
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Slot};
 
-use super::{Fields, parse_groups, parse_slot, ranges_of};
+use super::{Fields, parse_groups, parse_slot, read_ranges};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::frame::{Frame, FrameKind, scan_trusted};
@@ -20,9 +20,9 @@ pub enum Order<'a> {
         /// The new epoch.
         epoch: u64,
         /// The slots that the group gains, with their source groups.
-        gained: Vec<SlotRun>,
+        gained_slots: Vec<SlotRun>,
         /// The slots that the group loses, with their destination groups.
-        lost: Vec<SlotRun>,
+        lost_slots: Vec<SlotRun>,
     },
     /// Moves the group directly to a later epoch, regardless of skipped epochs and unfinished migrations.
     Adopt {
@@ -86,7 +86,7 @@ pub enum Order<'a> {
         /// The migrating slot.
         slot: Slot,
         /// The log index that identifies the slot's freeze.
-        freeze: Index,
+        freeze_index: Index,
     },
     /// Records that the group's membership matches the shard map of this epoch.
     MembersSettled {
@@ -154,13 +154,13 @@ pub enum Order<'a> {
         /// The newest map that any node has: see `schema/map.fbs`.
         map: &'a [u8],
         /// The lost groups, which are removed from the map.
-        lost: Vec<GroupId>,
-        /// The slots that may lack writes.
-        suspect: Vec<SlotRun>,
+        lost_groups: Vec<GroupId>,
+        /// The slots that may have lost writes.
+        suspect_slots: Vec<SlotRun>,
         /// The slots that restart empty.
-        emptied: Vec<SlotRun>,
+        emptied_slots: Vec<SlotRun>,
         /// The slots of transactions that may be only partly applied.
-        torn: Vec<SlotRun>,
+        torn_slots: Vec<SlotRun>,
     },
 }
 
@@ -178,14 +178,14 @@ pub struct SlotAssignment {
 }
 
 impl SlotAssignment {
-    pub(super) fn fields(&self, kind: schema::Kind) -> Fields<'_> {
+    pub(super) fn to_wire_fields(&self, kind: schema::Kind) -> Fields<'_> {
         let Self { epoch, round: next, halt_index: name, slots: ref gained } = *self;
         Fields { kind, epoch, name, next, gained, ..Fields::default() }
     }
 
     pub(super) fn decode(step: &schema::Step<'_>) -> Result<Self, WireError> {
         let (epoch, round, halt_index) = (step.epoch(), step.next(), Index(step.name()));
-        Ok(Self { epoch, round, halt_index, slots: ranges_of(step.gained())? })
+        Ok(Self { epoch, round, halt_index, slots: read_ranges(step.gained())? })
     }
 }
 
@@ -222,7 +222,7 @@ impl Order<'_> {
     /// Appends the command's frame to `out`, which holds whole frames only.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        self.fields().encode(FrameKind::Order, out);
+        self.to_wire_fields().encode(FrameKind::Order, out);
         let frame = &out[start..];
         if matches!(
             self,
@@ -232,11 +232,11 @@ impl Order<'_> {
         }
     }
 
-    fn fields(&self) -> Fields<'_> {
+    fn to_wire_fields(&self) -> Fields<'_> {
         use schema::Kind;
         let none = Fields::default();
         match *self {
-            Order::BeginEpoch { epoch, ref gained, ref lost } => {
+            Order::BeginEpoch { epoch, gained_slots: ref gained, lost_slots: ref lost } => {
                 Fields { kind: Kind::BeginEpoch, epoch, gained, lost, ..none }
             }
             Order::Adopt { epoch, created, ref owned, ref lost } => {
@@ -246,21 +246,21 @@ impl Order<'_> {
                 Fields { kind: Kind::Recovered, groups, ..none }
             }
             Order::Halt { round } => Fields { kind: Kind::Halt, next: round, ..none },
-            Order::Settle(ref award) => award.fields(Kind::Settle),
+            Order::Settle(ref award) => award.to_wire_fields(Kind::Settle),
             Order::Reconcile {
                 epoch,
                 map: data,
-                lost: ref abandoned,
-                ref suspect,
-                ref emptied,
-                ref torn,
+                lost_groups: ref abandoned,
+                ref suspect_slots,
+                ref emptied_slots,
+                torn_slots: ref torn,
             } => {
-                let (groups, gained, lost) = (abandoned, suspect, emptied);
+                let (groups, gained, lost) = (abandoned, suspect_slots, emptied_slots);
                 Fields { kind: Kind::Reconcile, epoch, data, groups, gained, lost, torn, ..none }
             }
             Order::Expect { ref slots } => Fields { kind: Kind::Expect, gained: slots, ..none },
-            Order::Thaw { slot, freeze_index: freeze } => {
-                Fields { kind: Kind::Thaw, slot, name: freeze, ..none }
+            Order::Thaw { slot, freeze_index } => {
+                Fields { kind: Kind::Thaw, slot, name: freeze_index, ..none }
             }
             Order::Piece { epoch, bytes } => {
                 Fields { kind: Kind::Piece, epoch, data: bytes, ..none }
@@ -272,8 +272,8 @@ impl Order<'_> {
                 Fields { kind: Kind::RestartArrival, epoch, slot, name: arrival, ..none }
             }
             Order::Freeze { epoch, slot } => Fields { kind: Kind::Freeze, epoch, slot, ..none },
-            Order::Drop { epoch, slot, freeze } => {
-                Fields { kind: Kind::Drop, epoch, slot, name: freeze, ..none }
+            Order::Drop { epoch, slot, freeze_index } => {
+                Fields { kind: Kind::Drop, epoch, slot, name: freeze_index, ..none }
             }
             Order::MembersSettled { epoch } => Fields { kind: Kind::MembersSettled, epoch, ..none },
             Order::SetUsers { version, table } => {
@@ -302,20 +302,20 @@ impl Order<'_> {
 /// If the frame is of another kind or malformed, or has an invalid slot or too many slot ranges.
 pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError> {
     use schema::Kind;
-    let step = verified_root::<schema::Step<'_>>(frame.body_of(FrameKind::Order)?)?;
+    let step = verified_root::<schema::Step<'_>>(frame.body_of_kind(FrameKind::Order)?)?;
     let (epoch, name, slot) = (step.epoch(), Index(step.name()), parse_slot(&step)?);
     let data = step.data().map_or(&[][..], |data| data.bytes());
     Ok(Some(match step.kind() {
         Kind::BeginEpoch => Order::BeginEpoch {
             epoch,
-            gained: ranges_of(step.gained())?,
-            lost: ranges_of(step.lost())?,
+            gained_slots: read_ranges(step.gained())?,
+            lost_slots: read_ranges(step.lost())?,
         },
         Kind::Adopt => Order::Adopt {
             epoch,
             created: step.next(),
-            owned: ranges_of(step.gained())?,
-            lost: ranges_of(step.lost())?,
+            owned: read_ranges(step.gained())?,
+            lost: read_ranges(step.lost())?,
         },
         Kind::Recovered => Order::Recovered { lost_groups: parse_groups(&step)? },
         Kind::Halt => Order::Halt { round: step.next() },
@@ -323,18 +323,18 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
         Kind::Reconcile => Order::Reconcile {
             epoch,
             map: data,
-            lost: parse_groups(&step)?,
-            suspect: ranges_of(step.gained())?,
-            emptied: ranges_of(step.lost())?,
-            torn: ranges_of(step.torn())?,
+            lost_groups: parse_groups(&step)?,
+            suspect_slots: read_ranges(step.gained())?,
+            emptied_slots: read_ranges(step.lost())?,
+            torn_slots: read_ranges(step.torn())?,
         },
-        Kind::Expect => Order::Expect { slots: ranges_of(step.gained())? },
+        Kind::Expect => Order::Expect { slots: read_ranges(step.gained())? },
         Kind::Thaw => Order::Thaw { slot, freeze_index: name },
         Kind::Piece => Order::Piece { epoch, bytes: data },
         Kind::Serve => Order::Serve { epoch, slot, transfer: name },
         Kind::RestartArrival => Order::RestartArrival { epoch, slot, transfer_id: name },
         Kind::Freeze => Order::Freeze { epoch, slot },
-        Kind::Drop => Order::Drop { epoch, slot, freeze: name },
+        Kind::Drop => Order::Drop { epoch, slot, freeze_index: name },
         Kind::MembersSettled => Order::MembersSettled { epoch },
         Kind::Govern => Order::Govern { command: data },
         Kind::SetUsers => Order::SetUsers { version: step.next(), table: data },

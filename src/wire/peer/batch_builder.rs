@@ -7,7 +7,7 @@ use sunstar_base::{Bytes, GroupId, Index, Term};
 use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
 use super::{HashMessage, PeerBody, PeerClock, PeerEntry, SharedEntry, UsersMessage, Versions};
 use crate::flat::{Field, append_flat};
-use crate::frame::{FrameEncoder, FrameKind, HEADER};
+use crate::frame::{FrameEncoder, FrameKind, HEADER_LEN};
 use crate::generated::peer as schema;
 
 /// Collects one event-loop turn's messages for one peer core, in reused buffers.
@@ -19,7 +19,6 @@ pub struct PeerBatchBuilder {
     entries: Vec<EntryRow>,
     /// The payload of each of `entries`. They are first copied when the frame is written.
     payloads: Vec<Bytes>,
-    /// The sum of the lengths of `payloads`.
     payload_bytes: usize,
     acknowledgements: Vec<AcknowledgementRow>,
     clocks: Vec<ClockRow>,
@@ -154,9 +153,9 @@ impl PeerBatchBuilder {
 
     /// Adds a sample of this node's clocks.
     pub fn push_clock(&mut self, clock: PeerClock) {
-        let PeerClock { group, log_time, wall, clock } = clock;
+        let PeerClock { group, log_time, wall_time, clock } = clock;
         let log_time = log_time.unwrap_or_default();
-        self.clocks.push(schema::Clock::new(log_time.0, wall.0, clock.0, group.0).0);
+        self.clocks.push(schema::Clock::new(log_time.0, wall_time.0, clock.0, group.0).0);
     }
 
     /// Appends the frame to `out` if there is anything to send, and clears the builder.
@@ -169,7 +168,7 @@ impl PeerBatchBuilder {
         }
         let length = self.len_bytes();
         assert!(length <= PEER_FRAME_BODY_MAX, "a batch of {length} bytes");
-        let body_start = out.len() + HEADER;
+        let body_start = out.len() + HEADER_LEN;
         if self.messages.is_empty() {
             self.finish_flat(out);
         } else {
@@ -193,7 +192,7 @@ impl PeerBatchBuilder {
             Field::structs(&self.entries),
             Field::ChunkedBytes(&self.payloads),
             Field::structs(&self.acknowledgements),
-            Field::U8(self.versions.knows.0),
+            Field::U8(self.versions.newest.0),
             Field::U8(self.versions.in_force.0),
             if self.clocks.is_empty() { Field::Absent } else { Field::structs(&self.clocks) },
             if self.users_version == 0 { Field::Absent } else { Field::U64(self.users_version) },
@@ -215,7 +214,7 @@ impl PeerBatchBuilder {
         let acknowledgements = self.acknowledgements.iter();
         let acknowledgements = acknowledgements.map(|&row| schema::Acknowledgement(row));
         let acknowledgements = Some(body.create_vector_from_iter(acknowledgements));
-        let (knows, in_force) = (self.versions.knows.0, self.versions.in_force.0);
+        let (knows, in_force) = (self.versions.newest.0, self.versions.in_force.0);
         let clocks = self.clocks.iter().map(|&row| schema::Clock(row));
         let clocks = (clocks.len() > 0).then(|| body.create_vector_from_iter(clocks));
         let args = schema::PeerBatchArgs {
@@ -282,7 +281,7 @@ impl PeerBatchBuilder {
             }
             PeerBody::Room(message) => {
                 let ranks = message.ranks().map(|ranks| self.encoder.bytes(ranks));
-                let args = schema::RoomArgs { ranks, ..message.args() };
+                let args = schema::RoomArgs { ranks, ..message.schema_args() };
                 let said = schema::Room::create(self.encoder.body(), &args);
                 (schema::Body::Room, said.as_union_value())
             }

@@ -11,7 +11,7 @@ use crate::flat::FlatTable;
 use crate::frame::{Frame, FrameKind};
 use crate::generated::peer as schema;
 
-type Tables<'a, T> = Vector<'a, ForwardsUOffset<T>>;
+type TableVector<'a, T> = Vector<'a, ForwardsUOffset<T>>;
 type TablesIter<'a, T> = VectorIter<'a, ForwardsUOffset<T>>;
 
 /// A parsed batch of peer messages.
@@ -19,7 +19,7 @@ type TablesIter<'a, T> = VectorIter<'a, ForwardsUOffset<T>>;
 pub struct PeerBatchView<'a> {
     packed: PackedMessages<'a>,
     /// The messages other than appends and acknowledgements, if any.
-    tables: Option<Tables<'a, schema::Message<'a>>>,
+    tables: Option<TableVector<'a, schema::Message<'a>>>,
     versions: Versions,
     users_version: u64,
     clocks: &'a [ClockRow],
@@ -56,8 +56,8 @@ impl<'a> PeerBatchView<'a> {
         self.clocks.iter().map(|&row| {
             let row = schema::Clock(row);
             let log_time = Some(WallTime(row.log_time())).filter(|&time| time > WallTime(0));
-            let (wall, clock) = (WallTime(row.wall()), Time(row.clock()));
-            PeerClock { group: GroupId(row.group()), log_time, wall, clock }
+            let (wall_time, clock) = (WallTime(row.wall()), Time(row.clock()));
+            PeerClock { group: GroupId(row.group()), log_time, wall_time, clock }
         })
     }
 }
@@ -81,7 +81,7 @@ impl<'a> Iterator for Messages<'a> {
     }
 }
 
-fn bytes_of(bytes: Option<Vector<'_, u8>>) -> &[u8] {
+fn bytes_or_empty(bytes: Option<Vector<'_, u8>>) -> &[u8] {
     bytes.map_or(&[], |bytes| bytes.bytes())
 }
 
@@ -90,13 +90,13 @@ fn bytes_of(bytes: Option<Vector<'_, u8>>) -> &[u8] {
 /// # Errors
 /// If the frame is of another kind or malformed, or its payloads add up to more than its size.
 pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, WireError> {
-    let body = frame.body_of(FrameKind::PeerBatch)?;
+    let body = frame.body_of_kind(FrameKind::PeerBatch)?;
     let batch = FlatTable::root(body)?;
     let packed = PackedMessages::parse(&batch)?;
     // Releases that know only cluster version 1 omit the version fields, which then read as 0.
     let version = |field| batch.u8(field).map(|it| ClusterVersion(it).max(ClusterVersion::FIRST));
     let versions = Versions {
-        knows: version(schema::PeerBatch::VT_KNOWS)?,
+        newest: version(schema::PeerBatch::VT_KNOWS)?,
         in_force: version(schema::PeerBatch::VT_IN_FORCE)?,
     };
     let users_version = batch.u64(schema::PeerBatch::VT_USERS)?;
@@ -112,39 +112,39 @@ pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, Wire
 
 /// Rejects payloads that exceed the frame's size. Each proposal is copied, so shared payloads would multiply in memory.
 fn check_payloads(
-    messages: Tables<'_, schema::Message<'_>>,
+    messages: TableVector<'_, schema::Message<'_>>,
     present: usize,
 ) -> Result<(), WireError> {
     let proposals = messages.iter().filter_map(|message| message.body_as_propose());
-    let claimed = proposals.map(|propose| bytes_of(propose.payload()).len()).sum();
+    let claimed = proposals.map(|propose| bytes_or_empty(propose.payload()).len()).sum();
     if claimed <= present { Ok(()) } else { Err(WireError::DataLength { claimed, present }) }
 }
 
 /// The panic message for a missing union value, which verification rules out.
-const VERIFIED: &str = "the verifier requires the body that its type names";
+const MISSING_BODY_PANIC: &str = "the verifier requires the body that its type names";
 
 fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
     match message.body_type() {
         schema::Body::PreVote => {
-            let vote = message.body_as_pre_vote().expect(VERIFIED);
+            let vote = message.body_as_pre_vote().expect(MISSING_BODY_PANIC);
             let (last_index, last_term) = (Index(vote.last_index()), Term(vote.last_term()));
             PeerBody::PreVote { last_index, last_term }
         }
         schema::Body::PreVoteResponse => {
-            let response = message.body_as_pre_vote_response().expect(VERIFIED);
+            let response = message.body_as_pre_vote_response().expect(MISSING_BODY_PANIC);
             PeerBody::PreVoteResponse { granted: response.granted() }
         }
         schema::Body::Vote => {
-            let vote = message.body_as_vote().expect(VERIFIED);
+            let vote = message.body_as_vote().expect(MISSING_BODY_PANIC);
             let (last_index, last_term) = (Index(vote.last_index()), Term(vote.last_term()));
             PeerBody::Vote { last_index, last_term, transfer: vote.transfer() }
         }
         schema::Body::VoteResponse => {
-            let response = message.body_as_vote_response().expect(VERIFIED);
+            let response = message.body_as_vote_response().expect(MISSING_BODY_PANIC);
             PeerBody::VoteResponse { granted: response.granted() }
         }
         schema::Body::AppendReject => {
-            let reject = message.body_as_append_reject().expect(VERIFIED);
+            let reject = message.body_as_append_reject().expect(MISSING_BODY_PANIC);
             PeerBody::AppendReject {
                 rejected_index: Index(reject.rejected_index()),
                 hint_index: Index(reject.hint_index()),
@@ -153,41 +153,41 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             }
         }
         schema::Body::Heartbeat => {
-            let beat = message.body_as_heartbeat().expect(VERIFIED);
+            let beat = message.body_as_heartbeat().expect(MISSING_BODY_PANIC);
             PeerBody::Heartbeat { commit_index: Index(beat.commit_index()), round: beat.round() }
         }
         schema::Body::HeartbeatResponse => {
-            let response = message.body_as_heartbeat_response().expect(VERIFIED);
+            let response = message.body_as_heartbeat_response().expect(MISSING_BODY_PANIC);
             let commit_index = Index(response.commit_index());
             let (round, promised) = (response.round(), Micros(response.promised()));
             let (clock, provisional) = (Time(response.clock()), response.provisional());
             PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
         }
         schema::Body::ReadIndex => {
-            let read = message.body_as_read_index().expect(VERIFIED);
+            let read = message.body_as_read_index().expect(MISSING_BODY_PANIC);
             PeerBody::ReadIndex { request: read.request() }
         }
         schema::Body::ReadIndexResponse => {
-            let response = message.body_as_read_index_response().expect(VERIFIED);
+            let response = message.body_as_read_index_response().expect(MISSING_BODY_PANIC);
             let index = response.known().then(|| Index(response.index()));
             PeerBody::ReadIndexResponse { request: response.request(), index }
         }
         schema::Body::Survey => {
-            let survey = message.body_as_survey().expect(VERIFIED);
+            let survey = message.body_as_survey().expect(MISSING_BODY_PANIC);
             PeerBody::Survey { request: survey.request() }
         }
         schema::Body::SurveyResponse => {
-            parse_survey_response(&message.body_as_survey_response().expect(VERIFIED))
+            parse_survey_response(&message.body_as_survey_response().expect(MISSING_BODY_PANIC))
         }
         schema::Body::TimeoutNow => PeerBody::TimeoutNow,
         schema::Body::WhoLeads => PeerBody::WhoLeads,
         schema::Body::Propose => {
-            let propose = message.body_as_propose().expect(VERIFIED);
+            let propose = message.body_as_propose().expect(MISSING_BODY_PANIC);
             let (request, kind) = (propose.request(), propose.kind().0);
-            PeerBody::Propose { request, kind, payload: bytes_of(propose.payload()) }
+            PeerBody::Propose { request, kind, payload: bytes_or_empty(propose.payload()) }
         }
         schema::Body::ProposeResponse => {
-            let response = message.body_as_propose_response().expect(VERIFIED);
+            let response = message.body_as_propose_response().expect(MISSING_BODY_PANIC);
             PeerBody::ProposeResponse {
                 request: response.request(),
                 result: read_result(&response),
@@ -201,10 +201,10 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
 fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
     match message.body_type() {
         schema::Body::SnapshotChunk => {
-            parse_chunk(&message.body_as_snapshot_chunk().expect(VERIFIED))
+            parse_chunk(&message.body_as_snapshot_chunk().expect(MISSING_BODY_PANIC))
         }
         schema::Body::SnapshotAck => {
-            let ack = message.body_as_snapshot_ack().expect(VERIFIED);
+            let ack = message.body_as_snapshot_ack().expect(MISSING_BODY_PANIC);
             PeerBody::SnapshotAck {
                 transfer: ack.transfer(),
                 next_offset: ack.next_offset(),
@@ -212,42 +212,43 @@ fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             }
         }
         schema::Body::Whereabouts => {
-            let told = message.body_as_whereabouts().expect(VERIFIED);
+            let told = message.body_as_whereabouts().expect(MISSING_BODY_PANIC);
             let committed = (Term(told.committed_term()), Index(told.committed_index()));
-            let (leader, configuration) = (NodeId(told.leader()), bytes_of(told.configuration()));
+            let (leader, configuration) =
+                (NodeId(told.leader()), bytes_or_empty(told.configuration()));
             PeerBody::Whereabouts { committed, leader, configuration }
         }
         schema::Body::AdminRequest => {
-            let asked = message.body_as_admin_request().expect(VERIFIED);
-            PeerBody::AdminRequest { request: asked.request(), body: bytes_of(asked.body()) }
+            let asked = message.body_as_admin_request().expect(MISSING_BODY_PANIC);
+            PeerBody::AdminRequest { request: asked.request(), body: bytes_or_empty(asked.body()) }
         }
         schema::Body::AdminReply => {
-            let reply = message.body_as_admin_reply().expect(VERIFIED);
-            PeerBody::AdminReply { request: reply.request(), body: bytes_of(reply.body()) }
+            let reply = message.body_as_admin_reply().expect(MISSING_BODY_PANIC);
+            PeerBody::AdminReply { request: reply.request(), body: bytes_or_empty(reply.body()) }
         }
         schema::Body::Users => {
-            let users = message.body_as_users().expect(VERIFIED);
+            let users = message.body_as_users().expect(MISSING_BODY_PANIC);
             let (held, applied, stored) = (users.held(), users.applied(), users.stored());
-            let (asks, table) = (users.asks(), bytes_of(users.body()));
+            let (asks, table) = (users.asks(), bytes_or_empty(users.body()));
             PeerBody::Users(UsersMessage { held, applied, stored, asks, table })
         }
-        schema::Body::PubSub => {
-            PeerBody::PubSub(bytes_of(message.body_as_pub_sub().expect(VERIFIED).body()))
-        }
+        schema::Body::PubSub => PeerBody::PubSub(bytes_or_empty(
+            message.body_as_pub_sub().expect(MISSING_BODY_PANIC).body(),
+        )),
         schema::Body::Map => {
-            let map = message.body_as_map().expect(VERIFIED);
-            PeerBody::Map { epoch: map.epoch(), body: bytes_of(map.body()) }
+            let map = message.body_as_map().expect(MISSING_BODY_PANIC);
+            PeerBody::Map { epoch: map.epoch(), body: bytes_or_empty(map.body()) }
         }
         schema::Body::Movement => {
-            let said = message.body_as_movement().expect(VERIFIED);
+            let said = message.body_as_movement().expect(MISSING_BODY_PANIC);
             let (sender, sent) = (GroupId(said.sender()), said.sent());
-            PeerBody::Movement { body: bytes_of(said.body()), sender, sent }
+            PeerBody::Movement { body: bytes_or_empty(said.body()), sender, sent }
         }
         schema::Body::Room => {
-            super::MemoryMessage::decode(&message.body_as_room().expect(VERIFIED))
+            super::MemoryMessage::decode(&message.body_as_room().expect(MISSING_BODY_PANIC))
                 .map_or(PeerBody::Unknown { kind: schema::Body::Room.0 }, PeerBody::Room)
         }
-        schema::Body::State => parse_state(&message.body_as_state().expect(VERIFIED)),
+        schema::Body::State => parse_state(&message.body_as_state().expect(MISSING_BODY_PANIC)),
         other => PeerBody::Unknown { kind: other.0 },
     }
 }
@@ -294,6 +295,6 @@ fn parse_chunk<'a>(chunk: &schema::SnapshotChunk<'a>) -> PeerBody<'a> {
         term: Term(chunk.term()),
         offset: chunk.offset(),
         last: chunk.last(),
-        data: bytes_of(chunk.data()),
+        data: bytes_or_empty(chunk.data()),
     }
 }

@@ -11,16 +11,12 @@ use crate::WireError;
 use crate::flat::FlatTable;
 use crate::generated::peer as schema;
 
-/// An encoded `schema::Entries`.
 pub(super) type EntriesRow = [u8; size_of::<schema::Entries>()];
 
-/// An encoded `schema::EntryHead`.
 pub(super) type EntryRow = [u8; size_of::<schema::EntryHead>()];
 
-/// An encoded `schema::Acknowledgement`.
 pub(super) type AcknowledgementRow = [u8; size_of::<schema::Acknowledgement>()];
 
-/// An encoded `schema::Clock`.
 pub(super) type ClockRow = [u8; size_of::<schema::Clock>()];
 
 /// An iterator over a batch's appends and acknowledgements.

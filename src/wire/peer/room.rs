@@ -30,17 +30,17 @@ pub enum MemoryMessage<'a> {
     },
     /// The leader's response to `Survey`.
     Report {
-        /// The number of the `Survey`.
+        /// The number of the `Survey` request that this report answers.
         number: u64,
         /// The size of the group's data, excluding keys that are being evicted.
         data: u64,
-        /// The part of `data` that may count in another group too.
+        /// The bytes of `data` that another group may count too.
         unsure: u64,
         /// The part of `data` that the policy may evict.
         evictable: u64,
-        /// The part of `evictable` that waiting commands use.
+        /// The bytes of `evictable` in keys that waiting commands use.
         spared: u64,
-        /// A sample of the evictable keys: `schema/peer.fbs`.
+        /// The eviction ranks of a sample of the evictable keys, encoded as in `schema/peer.fbs`.
         ranks: &'a [u8],
     },
     /// A member asks the leader to evict keys, based on a `Report`.
@@ -66,29 +66,29 @@ pub struct Reserve {
     /// The reservation that the waiting command or slot should get, even if other groups must release memory.
     pub needed: u64,
     /// The reservation to make if memory is free. From now on the sender uses at most the larger of this and `needed`.
-    pub wanted: u64,
-    /// The last entry that may rely on an earlier reservation; `None` in a group with several lanes.
+    pub desired: u64,
+    /// The last log entry that may rely on an earlier memory reservation; `None` in a group with several lanes.
     pub fence: Option<Index>,
     /// Whether eviction is forbidden for the waiting command, which might be rejected anyway. Since cluster version 6.
-    pub spares_keys: bool,
+    pub no_eviction: bool,
 }
 
 /// A member's answer to a [`Reserve`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryOffer {
-    /// The number of the request.
+    /// The number of the reservation request that this offer answers.
     pub number: u64,
     /// The bytes that are reserved.
     pub bytes: u64,
     /// Whether the reservation suffices, or may still grow.
-    pub verdict: Verdict,
+    pub verdict: ReservationStatus,
     /// The member's `--memory`.
     pub memory: u64,
 }
 
 /// The status of a member's memory reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ReservationStatus {
     /// The reservation covers the needed size.
     Enough,
     /// Other groups are releasing memory, and another offer will follow.
@@ -100,12 +100,12 @@ pub enum Verdict {
 }
 
 impl<'a> MemoryMessage<'a> {
-    /// Returns a `Report`'s sample of eviction ranks, which [`Self::args`] omits because its length varies.
+    /// Returns a `Report`'s sample of eviction ranks, which [`Self::schema_args`] omits because its length varies.
     pub(super) const fn ranks(self) -> Option<&'a [u8]> {
         if let Self::Report { ranks, .. } = self { Some(ranks) } else { None }
     }
 
-    pub(super) fn args<'b>(self) -> schema::RoomArgs<'b> {
+    pub(super) fn schema_args<'b>(self) -> schema::RoomArgs<'b> {
         use schema::RoomTopic as Topic;
         let none = schema::RoomArgs::default();
         match self {
@@ -115,17 +115,17 @@ impl<'a> MemoryMessage<'a> {
                 size: ask.size,
                 least: ask.least,
                 needed: ask.needed,
-                bytes: ask.wanted,
+                bytes: ask.desired,
                 fence: ask.fence.unwrap_or_default().0,
-                spared: ask.spares_keys.into(),
+                spared: ask.no_eviction.into(),
                 ..none
             },
             Self::Offer(MemoryOffer { number, bytes, verdict, memory }) => {
                 let topic = match verdict {
-                    Verdict::Enough => Topic::Enough,
-                    Verdict::Pending => Topic::Pending,
-                    Verdict::Exhausted => Topic::Exhausted,
-                    Verdict::Evicting => Topic::Evicting,
+                    ReservationStatus::Enough => Topic::Enough,
+                    ReservationStatus::Pending => Topic::Pending,
+                    ReservationStatus::Exhausted => Topic::Exhausted,
+                    ReservationStatus::Evicting => Topic::Evicting,
                 };
                 schema::RoomArgs { topic, number, bytes, memory, ..none }
             }
@@ -153,22 +153,22 @@ impl<'a> MemoryMessage<'a> {
         use schema::RoomTopic as Topic;
         let (number, bytes) = (said.number(), said.bytes());
         let (size, least, needed) = (said.size(), said.least(), said.needed());
-        let spares_keys = said.spared() != 0;
+        let no_eviction = said.spared() != 0;
         let ask = |fence| {
-            Self::Ask(Reserve { number, size, least, needed, wanted: bytes, fence, spares_keys })
+            Self::Ask(Reserve { number, size, least, needed, desired: bytes, fence, no_eviction })
         };
         let offer =
             |verdict| Self::Offer(MemoryOffer { number, bytes, verdict, memory: said.memory() });
         Some(match said.topic() {
             Topic::Ask => ask(Some(Index(said.fence()))),
             Topic::AskForLane => ask(None),
-            Topic::Enough => offer(Verdict::Enough),
-            Topic::Pending => offer(Verdict::Pending),
-            Topic::Exhausted => offer(Verdict::Exhausted),
+            Topic::Enough => offer(ReservationStatus::Enough),
+            Topic::Pending => offer(ReservationStatus::Pending),
+            Topic::Exhausted => offer(ReservationStatus::Exhausted),
             Topic::Reclaim => Self::Reclaim,
             Topic::Stalled => Self::Stalled { bytes },
             Topic::Shrink => Self::Shrink { bytes },
-            Topic::Evicting => offer(Verdict::Evicting),
+            Topic::Evicting => offer(ReservationStatus::Evicting),
             Topic::Survey => Self::Survey { number },
             Topic::Report => Self::Report {
                 number,

@@ -3,7 +3,7 @@
 use sunstar_base::limits::ADDRESS_MAX;
 use sunstar_base::{GroupId, NodeId};
 
-use super::{Body, MapBytesError, Refusal, aligned, finish, parse_address};
+use super::{Body, MapBytesError, Refusal, aligned_copy, finish_body, parse_address};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::generated::map::{self as schema, AnswerArgs, Refusal as Code};
@@ -19,7 +19,7 @@ pub fn encode_answer(answer: &Answer) -> Vec<u8> {
         Err(refusal) => refusal_args(refusal, &mut body),
     };
     let root = schema::Answer::create(&mut body, &args);
-    finish(body, root)
+    finish_body(body, root)
 }
 
 /// Reads an answer.
@@ -27,9 +27,13 @@ pub fn encode_answer(answer: &Answer) -> Vec<u8> {
 /// # Errors
 /// If the bytes break the schema or a limit, or refuse for a reason that is not known here.
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, MapBytesError> {
-    let bytes = aligned(bytes);
+    let bytes = aligned_copy(bytes);
     let answer = verified_root::<schema::Answer<'_>>(&bytes)?;
-    Ok(if answer.refusal() == Code::None { Ok(answer.epoch()) } else { Err(refusal_of(&answer)?) })
+    Ok(if answer.refusal() == Code::None {
+        Ok(answer.epoch())
+    } else {
+        Err(read_refusal(&answer)?)
+    })
 }
 
 fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
@@ -81,7 +85,7 @@ fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-fn refusal_of(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
+fn read_refusal(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
     let (group, node) = (GroupId(answer.group()), NodeId(answer.node()));
     let (count, left) = (answer.count() as usize, answer.left() as usize);
     let address = parse_address(answer.address().unwrap_or_default())?;
@@ -104,7 +108,7 @@ fn refusal_of(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
         Code::TooFewNodes => Refusal::TooFewNodes { group, replicas: count, left },
         Code::NotDrained => Refusal::NotDrained(node),
         Code(number) => {
-            return Err(WireError::Unknown { what: "the shard master's refusal", number });
+            return Err(WireError::UnknownValue { what: "the shard master's refusal", number });
         }
     })
 }

@@ -24,7 +24,9 @@ pub(super) fn build_catalogue(
     Some(schema::Catalogue::create(body, &args))
 }
 
-pub(super) fn catalogue_of(stored: Option<schema::Catalogue<'_>>) -> Result<Catalogue, WireError> {
+pub(super) fn parse_catalogue(
+    stored: Option<schema::Catalogue<'_>>,
+) -> Result<Catalogue, WireError> {
     let backups = stored.and_then(|it| it.backups());
     check_count("backups", backups.map_or(0, |it| it.len()), BACKUPS_MAX)?;
     Ok(Catalogue {

@@ -6,9 +6,9 @@ use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 use super::amendment::{build_amendment, parse_amendment};
 use super::layout::{build_layout, parse_layout};
 use super::{
-    Body, Command, MapBytesError, Node, SLOTS_MAX, aligned, build_group_ids, build_identities,
-    build_node, build_node_ids, catalogue, finish, node_ids_of, parse_group_ids, parse_identities,
-    parse_node, policy,
+    Body, Command, MapBytesError, Node, SLOTS_MAX, aligned_copy, build_group_ids, build_identities,
+    build_node, build_node_ids, catalogue, finish_body, node_ids_of, parse_group_ids,
+    parse_identities, parse_node, policy,
 };
 use crate::WireError;
 use crate::error::{check_count, verified_root};
@@ -30,7 +30,7 @@ pub fn encode_command_by(command: &Command, author: Option<&str>) -> Vec<u8> {
     };
     let args = schema::CommandArgs { order_type, order: Some(order), author, amendment };
     let root = schema::Command::create(&mut body, &args);
-    finish(body, root)
+    finish_body(body, root)
 }
 
 /// Reads a command; the shard master decides whether to accept it.
@@ -38,7 +38,7 @@ pub fn encode_command_by(command: &Command, author: Option<&str>) -> Vec<u8> {
 /// # Errors
 /// If the bytes break the schema or a limit, or ask for something that is not known here.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, MapBytesError> {
-    let bytes = aligned(bytes);
+    let bytes = aligned_copy(bytes);
     let command = verified_root::<schema::Command<'_>>(&bytes)?;
     Ok(parse_command(&command)?
         .with_amendment(command.amendment().map(parse_amendment).transpose()?))
@@ -46,7 +46,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, MapBytesError> {
 
 /// Returns the author of an encoded command, if the command is valid and has one.
 pub fn author_of_command(bytes: &[u8]) -> Option<String> {
-    verified_root::<schema::Command<'_>>(&aligned(bytes)).ok()?.author().map(str::to_owned)
+    verified_root::<schema::Command<'_>>(&aligned_copy(bytes)).ok()?.author().map(str::to_owned)
 }
 
 fn build_order(command: &Command, body: &mut Body) -> (schema::Order, WIPOffset<UnionWIPOffset>) {
@@ -178,7 +178,7 @@ fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
         )?),
         other => {
             let what = "the shard master's command";
-            return Err(WireError::Unknown { what, number: other.0 });
+            return Err(WireError::UnknownValue { what, number: other.0 });
         }
     })
 }
@@ -186,7 +186,6 @@ fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
 /// The panic message for a missing union value, which verification rules out.
 const VERIFIER_INVARIANT: &str = "the verifier requires the order that its type names";
 
-/// Converts slots into ascending ranges.
 fn slots_to_ranges(slots: &[Slot]) -> Vec<schema::Slots> {
     let set: SlotSet = slots.iter().copied().collect();
     let mut runs: Vec<(u16, u16)> = Vec::new();
@@ -206,7 +205,7 @@ fn ranges_to_slots(runs: Vector<'_, schema::Slots>) -> Result<Vec<Slot>, WireErr
     let mut free_from = 0;
     for (first, last) in runs.iter().map(|run| (run.first(), run.last())) {
         if !(free_from <= first && first <= last && last < SLOT_COUNT) {
-            return Err(WireError::SlotRange { first, last });
+            return Err(WireError::BadSlotRange { first, last });
         }
         slots.extend((first..=last).filter_map(Slot::new));
         free_from = last + 1;

@@ -41,6 +41,8 @@ pub(super) fn parse_layout(layout: Option<schema::Layout<'_>>) -> Result<Layout,
             busy_percent: layout.busy_percent(),
             throughput_percent: layout.throughput_percent(),
         },
-        Kind(number) => return Err(WireError::Unknown { what: "the layout of slots", number }),
+        Kind(number) => {
+            return Err(WireError::UnknownValue { what: "the layout of slots", number });
+        }
     })
 }

@@ -6,7 +6,7 @@ use sunstar_base::{GroupId, NodeId};
 use sunstar_placement::{Action, Overrides, Policy, PolicyChange, Step};
 
 use super::{
-    Body, SLOTS_MAX, Tables, TablesOffset, build_group_ids, build_identities, build_node_ids,
+    Body, SLOTS_MAX, TableVector, TablesOffset, build_group_ids, build_identities, build_node_ids,
     node_ids_of, parse_group_ids, parse_identities,
 };
 use crate::WireError;
@@ -119,7 +119,9 @@ fn build_zones<'a>(
     body.create_vector(&zones)
 }
 
-fn parse_zones(zones: Tables<'_, schema::Zone<'_>>) -> Result<Vec<(NodeId, String)>, WireError> {
+fn parse_zones(
+    zones: TableVector<'_, schema::Zone<'_>>,
+) -> Result<Vec<(NodeId, String)>, WireError> {
     check_count("nodes", zones.map_or(0, |zones| zones.len()), NODES_MAX)?;
     Ok(zones.into_iter().flatten().map(|it| (NodeId(it.node()), it.name().to_owned())).collect())
 }
@@ -129,7 +131,7 @@ pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
     let plain =
         |kind| schema::StepArgs { kind, epoch: step.epoch, why, ..schema::StepArgs::default() };
     let args = match &step.action {
-        Action::Place { groups, lost } => {
+        Action::Place { groups, lost_nodes } => {
             let build = |(GroupId(group), members): &(GroupId, Vec<NodeId>)| {
                 let members = Some(build_node_ids(members, body));
                 schema::SetMembers::create(
@@ -139,7 +141,7 @@ pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
             };
             let groups: Vec<_> = groups.iter().map(build).collect();
             let (groups, nodes) =
-                (Some(body.create_vector(&groups)), Some(build_node_ids(lost, body)));
+                (Some(body.create_vector(&groups)), Some(build_node_ids(lost_nodes, body)));
             schema::StepArgs { groups, nodes, ..plain(Kind::Place) }
         }
         &Action::ReinstateNode(NodeId(node)) => schema::StepArgs { node, ..plain(Kind::Welcome) },
@@ -173,7 +175,7 @@ pub(super) fn parse_step(step: &schema::Step<'_>) -> Result<Step, WireError> {
             };
             let groups: Result<_, WireError> =
                 step.groups().into_iter().flatten().map(place).collect();
-            Action::Place { groups: groups?, lost: nodes }
+            Action::Place { groups: groups?, lost_nodes: nodes }
         }
         Kind::Welcome => Action::ReinstateNode(node),
         Kind::AddGroup => Action::AddGroup {
@@ -186,7 +188,7 @@ pub(super) fn parse_step(step: &schema::Step<'_>) -> Result<Step, WireError> {
             Action::MoveSlots { from: group, to: GroupId(step.to()), ranges }
         }
         Kind::Lead => Action::SetLeader(group, node),
-        Kind(number) => return Err(WireError::Unknown { what: "the cluster's step", number }),
+        Kind(number) => return Err(WireError::UnknownValue { what: "the cluster's step", number }),
     };
     Ok(Step { epoch: step.epoch(), reason: step.why().to_owned(), action })
 }

@@ -3,15 +3,17 @@
 use flatbuffers::{Push, Vector, WIPOffset};
 use sunstar_base::limits::EPOCHS_MAX;
 use sunstar_base::{GroupId, NodeId, UserTable, WallTime};
-use sunstar_placement::{Catalogue, Change, ListDiff, Losses, Master, MasterParts, Policy, Reason};
+use sunstar_placement::{
+    Catalogue, Change, ListDiff, LostSlots, Master, MasterParts, Policy, Reason,
+};
 
-use super::catalogue::{build_catalogue, catalogue_of};
+use super::catalogue::{build_catalogue, parse_catalogue};
 use super::layout::{build_layout, parse_layout};
 use super::policy::{build_policy, parse_policy};
 use super::{
-    Body, Map, MapBytesError, aligned, build_group, build_group_ids, build_groups, build_map,
-    build_node_ids, build_nodes, build_ranges, finish, node_ids_of, parse_group, parse_group_ids,
-    parse_groups, parse_map, parse_nodes, parse_ranges,
+    Body, Map, MapBytesError, aligned_copy, build_group, build_group_ids, build_groups, build_map,
+    build_node_ids, build_nodes, build_ranges, finish_body, node_ids_of, parse_group,
+    parse_group_ids, parse_groups, parse_map, parse_nodes, parse_ranges,
 };
 use crate::WireError;
 use crate::error::{check_count, verified_root};
@@ -67,11 +69,11 @@ pub(super) fn encode_master_parts<'a>(
         catalogue,
     };
     let root = schema::Master::create(&mut body, &args);
-    finish(body, root)
+    finish_body(body, root)
 }
 
 pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError> {
-    let bytes = aligned(bytes);
+    let bytes = aligned_copy(bytes);
     let master = verified_root::<schema::Master<'_>>(&bytes)?;
     check_count("epochs", master.history().len(), EPOCHS_MAX)?;
     Ok(MasterParts {
@@ -80,7 +82,7 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
         next_group: GroupId(master.next_group()),
         recovery: master.recovered().map(|groups| parse_group_ids(Some(groups))).transpose()?,
         policy: parse_policy(master.policy())?,
-        catalogue: catalogue_of(master.catalogue())?,
+        catalogue: parse_catalogue(master.catalogue())?,
         users: UserTable {
             version: master.users_version(),
             bytes: master.users().map_or_else(Vec::new, |users| users.bytes().to_vec()),
@@ -89,7 +91,7 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
 }
 
 /// Builds a vector unless `list` is empty, as most of a change's lists are.
-fn unless_empty<T, B: Push>(
+fn build_unless_empty<T, B: Push>(
     list: &[T],
     body: &mut Body,
     build: impl Fn(&[T], &mut Body) -> WIPOffset<Vector<'static, B>>,
@@ -103,14 +105,14 @@ fn build_change(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'s
     let args = ChangeArgs {
         epoch: change.epoch,
         at: change.at.0,
-        slots: unless_empty(&change.ranges, body, build_ranges),
-        new_nodes: unless_empty(&change.nodes.new, body, build_node_ids),
-        old_nodes: unless_empty(&change.nodes.old, body, build_nodes),
-        new_groups: unless_empty(&change.groups.new, body, build_group_ids),
-        old_groups: unless_empty(&change.groups.old, body, build_groups),
-        meta: change.meta.as_ref().map(|meta| build_group(meta, body)),
-        draining: unless_empty(&change.draining, body, build_node_ids),
-        leaving: unless_empty(&change.leaving, body, build_group_ids),
+        slots: build_unless_empty(&change.ranges, body, build_ranges),
+        new_nodes: build_unless_empty(&change.nodes.new, body, build_node_ids),
+        old_nodes: build_unless_empty(&change.nodes.old_items, body, build_nodes),
+        new_groups: build_unless_empty(&change.groups.new, body, build_group_ids),
+        old_groups: build_unless_empty(&change.groups.old_items, body, build_groups),
+        meta: change.old_meta_group.as_ref().map(|meta| build_group(meta, body)),
+        draining: build_unless_empty(&change.drain_diff, body, build_node_ids),
+        leaving: build_unless_empty(&change.toggled_leaving, body, build_group_ids),
         author: change.author.as_deref().map(|author| body.create_string(author)),
         layout: build_layout(change.layout, body),
         ..reason
@@ -127,15 +129,15 @@ fn parse_change(change: schema::Change<'_>) -> Result<Change, WireError> {
         ranges: parse_ranges(change.slots())?,
         nodes: ListDiff {
             new: node_ids_of(change.new_nodes())?,
-            old: parse_nodes(change.old_nodes())?,
+            old_items: parse_nodes(change.old_nodes())?,
         },
         groups: ListDiff {
             new: parse_group_ids(change.new_groups())?,
-            old: parse_groups(change.old_groups())?,
+            old_items: parse_groups(change.old_groups())?,
         },
-        meta: change.meta().map(|meta| parse_group(&meta)).transpose()?,
-        draining: node_ids_of(change.draining())?,
-        leaving: parse_group_ids(change.leaving())?,
+        old_meta_group: change.meta().map(|meta| parse_group(&meta)).transpose()?,
+        drain_diff: node_ids_of(change.draining())?,
+        toggled_leaving: parse_group_ids(change.leaving())?,
         layout: parse_layout(change.layout())?,
     })
 }
@@ -146,15 +148,16 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
     let of_node = |code, NodeId(node)| ChangeArgs { node, ..plain(code) };
     match *reason {
         Reason::Join { groups } => ChangeArgs { count: groups, ..plain(Code::Join) },
-        Reason::Leave { ref groups } => {
-            ChangeArgs { left: unless_empty(groups, body, build_group_ids), ..plain(Code::Leave) }
-        }
+        Reason::Leave { ref groups } => ChangeArgs {
+            left: build_unless_empty(groups, body, build_group_ids),
+            ..plain(Code::Leave)
+        },
         Reason::Move { slots, to } => ChangeArgs { count: slots, ..of_group(Code::Move, to) },
-        Reason::Recover(Losses { ref maybe_stale, ref emptied, ref partly_applied }) => {
+        Reason::Recover(LostSlots { ref maybe_stale, ref emptied_slots, ref partly_applied }) => {
             ChangeArgs {
-                doubted: unless_empty(maybe_stale, body, build_ranges),
-                emptied: unless_empty(emptied, body, build_ranges),
-                torn: unless_empty(partly_applied, body, build_ranges),
+                doubted: build_unless_empty(maybe_stale, body, build_ranges),
+                emptied: build_unless_empty(emptied_slots, body, build_ranges),
+                torn: build_unless_empty(partly_applied, body, build_ranges),
                 ..plain(Code::Recover)
             }
         }
@@ -186,9 +189,9 @@ fn parse_reason(change: &schema::Change<'_>) -> Result<Reason, WireError> {
         Code::Join => Reason::Join { groups: count },
         Code::Leave => Reason::Leave { groups: left },
         Code::Move => Reason::Move { slots: count, to: group },
-        Code::Recover => Reason::Recover(Losses {
+        Code::Recover => Reason::Recover(LostSlots {
             maybe_stale: parse_ranges(change.doubted())?,
-            emptied: parse_ranges(change.emptied())?,
+            emptied_slots: parse_ranges(change.emptied())?,
             partly_applied: parse_ranges(change.torn())?,
         }),
         Code::Arrange => Reason::SetLayout(parse_layout(change.arranged())?),
@@ -202,7 +205,7 @@ fn parse_reason(change: &schema::Change<'_>) -> Result<Reason, WireError> {
         Code::SetMembers => Reason::SetMembers(group),
         Code::SetLeader => Reason::SetLeader { group, leader: node },
         Code(number) => {
-            return Err(WireError::Unknown { what: "the shard master's command", number });
+            return Err(WireError::UnknownValue { what: "the shard master's command", number });
         }
     })
 }

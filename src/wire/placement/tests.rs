@@ -10,7 +10,7 @@ use sunstar_placement::{
     Step,
 };
 
-fn node(id: u64) -> Node {
+fn sample_node(id: u64) -> Node {
     Node {
         id: NodeId(id),
         client_address: format!("höst{id}:1"),
@@ -27,11 +27,11 @@ fn group(id: u32) -> Group {
     Group { id, members, preferred_leader, founders, born, members_epoch, incarnations }
 }
 
-fn map() -> Map {
+fn sample_map() -> Map {
     let run = |first, last, group| (first, last, GroupId(group));
     Map {
         epoch: 7,
-        nodes: vec![node(1), node(2)],
+        nodes: vec![sample_node(1), sample_node(2)],
         meta: group(0),
         groups: vec![group(1), group(4)],
         ranges: vec![run(0, 99, 4), run(100, SLOT_COUNT - 1, 1)],
@@ -45,19 +45,19 @@ fn map() -> Map {
     }
 }
 
-fn change() -> Change {
+fn sample_change() -> Change {
     Change {
         layout: Layout::Manual,
         author: Some("ann@10.0.0.9:1".to_owned()),
         epoch: 7,
         at: WallTime(1 << 50),
         reason: Reason::Leave { groups: vec![GroupId(4)] },
-        ranges: map().ranges,
-        nodes: ListDiff { new: vec![NodeId(2)], old: vec![node(1), node(3)] },
-        groups: ListDiff { new: vec![GroupId(4)], old: vec![group(1), group(2)] },
-        meta: Some(group(0)),
-        draining: vec![NodeId(1)],
-        leaving: vec![GroupId(1)],
+        ranges: sample_map().ranges,
+        nodes: ListDiff { new: vec![NodeId(2)], old_items: vec![sample_node(1), sample_node(3)] },
+        groups: ListDiff { new: vec![GroupId(4)], old_items: vec![group(1), group(2)] },
+        old_meta_group: Some(group(0)),
+        drain_diff: vec![NodeId(1)],
+        toggled_leaving: vec![GroupId(1)],
     }
 }
 
@@ -69,18 +69,18 @@ fn empty_change() -> Change {
         author: None,
         reason: Reason::Drain(NodeId(0)),
         ranges: vec![],
-        nodes: ListDiff { new: vec![], old: vec![] },
-        groups: ListDiff { new: vec![], old: vec![] },
-        meta: None,
-        draining: vec![],
-        leaving: vec![],
+        nodes: ListDiff { new: vec![], old_items: vec![] },
+        groups: ListDiff { new: vec![], old_items: vec![] },
+        old_meta_group: None,
+        drain_diff: vec![],
+        toggled_leaving: vec![],
     }
 }
 
 fn master() -> Master {
     Master {
-        map: map(),
-        history: vec![empty_change(), change()],
+        map: sample_map(),
+        history: vec![empty_change(), sample_change()],
         next_group: GroupId(9),
         users: UserTable { version: 3, bytes: b"users".to_vec() },
         recovery: Some(vec![GroupId(4)]),
@@ -97,18 +97,18 @@ fn master() -> Master {
             ..Policy::default()
         },
         catalogue: Catalogue {
-            schedule: Some(schedule()),
+            schedule: Some(sample_schedule()),
             began_ms: Some(2),
-            backups: vec![BackupEntry::default(), backup()],
+            backups: vec![BackupEntry::default(), sample_backup()],
         },
     }
 }
 
-fn schedule() -> Schedule {
+fn sample_schedule() -> Schedule {
     Schedule { to: "/b".to_owned(), every_s: 1, keep: 2, keep_s: 3, since_ms: 4 }
 }
 
-fn backup() -> BackupEntry {
+fn sample_backup() -> BackupEntry {
     let (location, node) = ("/b/1".to_owned(), Some(NodeId(1)));
     BackupEntry {
         location,
@@ -132,7 +132,7 @@ fn automatic_placement_commands_round_trip() {
         pins: vec![(g1, true), (GroupId(2), false)],
     };
     let steps = [
-        Action::Place { groups: vec![(g1, nodes.clone())], lost: vec![NodeId(3)] },
+        Action::Place { groups: vec![(g1, nodes.clone())], lost_nodes: vec![NodeId(3)] },
         Action::ReinstateNode(n1),
         Action::AddGroup { members: nodes, incarnations: vec![(n1, Incarnation(7))] },
         Action::MoveSlots { from: g1, to: GroupId(2), ranges: vec![(9, 12), (0, 3)] },
@@ -142,17 +142,17 @@ fn automatic_placement_commands_round_trip() {
         steps.map(|action| Command::Take(Step { epoch: 5, reason: "why".to_owned(), action }));
     let backups = [
         CatalogueChange::Schedule(None),
-        CatalogueChange::Schedule(Some(schedule())),
-        CatalogueChange::Note(backup()),
+        CatalogueChange::Schedule(Some(sample_schedule())),
+        CatalogueChange::Note(sample_backup()),
         CatalogueChange::Forget("/b".to_owned()),
     ];
-    let others = [Command::SetPolicy(change), Command::AddNodeIn(node(1), "a".to_owned())];
+    let others = [Command::SetPolicy(change), Command::AddNodeIn(sample_node(1), "a".to_owned())];
     for command in steps.into_iter().chain(backups.map(Command::Catalogue)).chain(others) {
         assert_eq!(decode_command(&encode_command(&command)), Ok(command));
     }
 }
 
-fn encoded(master: &Master) -> Vec<u8> {
+fn master_bytes(master: &Master) -> Vec<u8> {
     let Master { map, history, next_group, users, recovery, policy, catalogue } = master;
     encode_master_parts(
         map,
@@ -165,7 +165,7 @@ fn encoded(master: &Master) -> Vec<u8> {
     )
 }
 
-fn commands() -> Vec<Command> {
+fn sample_commands() -> Vec<Command> {
     let slots = [3, 4, 5, 9, SLOT_COUNT - 1].into_iter().filter_map(Slot::new).collect();
     vec![
         Command::Join { groups: 3, lanes: 1, incarnations: vec![] },
@@ -178,7 +178,7 @@ fn commands() -> Vec<Command> {
         Command::Move { slots, to: GroupId(2) },
         Command::Move { slots: Slot::all().collect(), to: GroupId(2) },
         Command::Move { slots: vec![], to: GroupId(2) },
-        Command::AddNode(node(1)),
+        Command::AddNode(sample_node(1)),
         Command::Drain(NodeId(1)),
         Command::Undrain(NodeId(2)),
         Command::RemoveNode(NodeId(3)),
@@ -191,10 +191,10 @@ fn commands() -> Vec<Command> {
 #[test]
 fn values_round_trip_at_any_alignment() {
     let shifted = |bytes: Vec<u8>| [&[0][..], &bytes].concat();
-    assert_eq!(decode_map_parts(&encode_map_parts(&map())), Ok(map()));
-    assert_eq!(decode_master_parts(&encoded(&master())), Ok(master()));
-    assert_eq!(decode_master_parts(&shifted(encoded(&master()))[1..]), Ok(master()));
-    for command in commands() {
+    assert_eq!(decode_map_parts(&encode_map_parts(&sample_map())), Ok(sample_map()));
+    assert_eq!(decode_master_parts(&master_bytes(&master())), Ok(master()));
+    assert_eq!(decode_master_parts(&shifted(master_bytes(&master()))[1..]), Ok(master()));
+    for command in sample_commands() {
         assert_eq!(decode_command(&encode_command(&command)), Ok(command));
     }
 }
@@ -218,9 +218,9 @@ fn invalid_slot_ranges_are_rejected() {
         let (order_type, order) = (schema::Order::Move, Some(order.as_union_value()));
         let args = schema::CommandArgs { order_type, order, author: None, amendment: None };
         let root = schema::Command::create(&mut body, &args);
-        let refused = decode_command(&finish(body, root));
+        let refused = decode_command(&finish_body(body, root));
         assert!(
-            matches!(refused, Err(MapBytesError::Wire(WireError::SlotRange { .. }))),
+            matches!(refused, Err(MapBytesError::Wire(WireError::BadSlotRange { .. }))),
             "{runs:?}: {refused:?}"
         );
     }
@@ -228,21 +228,21 @@ fn invalid_slot_ranges_are_rejected() {
 
 #[test]
 fn exceeded_limits_are_named_in_the_error() {
-    let too_many = |what, count, max| WireError::TooMany { what, count, max };
-    let long = Node { client_address: "h".repeat(263), ..node(1) };
+    let too_many = |what, count, max| WireError::TooManyItems { what, count, max };
+    let long = Node { client_address: "h".repeat(263), ..sample_node(1) };
     assert_eq!(
         decode_command(&encode_command(&Command::AddNode(long))),
         Err(MapBytesError::Wire(WireError::LongAddress { length: 263 }))
     );
-    let crowded = Map { nodes: vec![node(1); 257], ..map() };
+    let crowded = Map { nodes: vec![sample_node(1); 257], ..sample_map() };
     assert_eq!(decode_map_parts(&encode_map_parts(&crowded)), Err(too_many("nodes", 257, 256)));
-    let split = Map { groups: vec![group(1); 16_385], ..map() };
+    let split = Map { groups: vec![group(1); 16_385], ..sample_map() };
     assert_eq!(
         decode_map_parts(&encode_map_parts(&split)),
         Err(too_many("groups", 16_385, 16_384))
     );
     let old = Master { history: vec![empty_change(); 4_097], ..master() };
-    assert_eq!(decode_master_parts(&encoded(&old)), Err(too_many("epochs", 4_097, 4_096)));
+    assert_eq!(decode_master_parts(&master_bytes(&old)), Err(too_many("epochs", 4_097, 4_096)));
 }
 
 #[test]
@@ -256,22 +256,22 @@ fn unknown_values_are_named_in_the_error() {
     );
     let what = "the shard master's command";
     assert_eq!(
-        decode_command(&finish(body, root)),
-        Err(MapBytesError::Wire(WireError::Unknown { what, number: 77 }))
+        decode_command(&finish_body(body, root)),
+        Err(MapBytesError::Wire(WireError::UnknownValue { what, number: 77 }))
     );
     let mut body = Body::new();
     let args = schema::AnswerArgs { refusal: schema::Refusal(78), ..Default::default() };
     let root = schema::Answer::create(&mut body, &args);
     let what = "the shard master's refusal";
     assert_eq!(
-        decode_answer(&finish(body, root)),
-        Err(MapBytesError::Wire(WireError::Unknown { what, number: 78 }))
+        decode_answer(&finish_body(body, root)),
+        Err(MapBytesError::Wire(WireError::UnknownValue { what, number: 78 }))
     );
 }
 
 #[test]
 fn a_truncated_state_does_not_decode_as_the_original() {
-    let bytes = encoded(&master());
+    let bytes = master_bytes(&master());
     // Skip the last eight bytes, which may be padding.
     for length in 0..bytes.len() - 8 {
         let read = decode_master_parts(&bytes[..length]);
@@ -283,9 +283,9 @@ fn a_truncated_state_does_not_decode_as_the_original() {
 /// The largest possible state must pass the verifier's limits.
 #[test]
 fn many_epochs_are_read() {
-    let change = Change { ranges: vec![map().ranges[0]; 8_192], ..change() };
+    let change = Change { ranges: vec![sample_map().ranges[0]; 8_192], ..sample_change() };
     let scattered = Master { history: vec![change; 32], ..master() };
-    assert_eq!(decode_master_parts(&encoded(&scattered)), Ok(scattered));
+    assert_eq!(decode_master_parts(&master_bytes(&scattered)), Ok(scattered));
     let many = Master { history: vec![empty_change(); 4_095], ..master() };
-    assert_eq!(decode_master_parts(&encoded(&many)), Ok(many));
+    assert_eq!(decode_master_parts(&master_bytes(&many)), Ok(many));
 }

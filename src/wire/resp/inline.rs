@@ -24,8 +24,8 @@ fn parse_word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
         match *rest {
             [] => return Some(rest),
             [byte, ..] if is_space(byte) || byte == 0 => return Some(&rest[1..]),
-            [b'"', ..] => return check_after_quote(double_quoted(&rest[1..], text)?),
-            [b'\'', ..] => return check_after_quote(single_quoted(&rest[1..], text)?),
+            [b'"', ..] => return check_after_quote(parse_double_quoted(&rest[1..], text)?),
+            [b'\'', ..] => return check_after_quote(parse_single_quoted(&rest[1..], text)?),
             [byte, ..] => {
                 text.push(byte);
                 rest = &rest[1..];
@@ -39,7 +39,7 @@ fn check_after_quote(rest: &[u8]) -> Option<&[u8]> {
     rest.first().is_none_or(|&byte| is_space(byte)).then_some(rest)
 }
 
-fn double_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
+fn parse_double_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         rest = match *rest {
             [] => return None,
@@ -69,7 +69,7 @@ fn double_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]>
     }
 }
 
-fn single_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
+fn parse_single_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         rest = match *rest {
             [] => return None,

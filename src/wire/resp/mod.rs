@@ -13,7 +13,7 @@ mod passing;
 mod request;
 
 pub use passing::{Chunk, StreamingParser};
-pub use request::{Limits, ProtocolError, RequestParser, Step};
+pub use request::{Limits, ParseStep, ProtocolError, RequestParser};
 pub use sunstar_base::resp::{
     Line, Protocol, ReadError, Reader, Token, Writer, convert, elements_of,
 };

@@ -6,7 +6,7 @@ use sunstar_base::decimal;
 use super::request::{ProtocolError, STREAMED_ARGUMENT_MAX};
 
 /// The maximum size of an argument's length line. Any number fits.
-const HEADER_MAX: usize = 32;
+const LENGTH_LINE_MAX: usize = 32;
 
 /// Parses the remainder of a long command without buffering it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,9 +14,9 @@ pub struct StreamingParser {
     /// The number of arguments that have not started.
     pub(super) arguments: usize,
     /// The remaining bytes of the current argument, including its CRLF.
-    pub(super) remaining: usize,
+    pub(super) remaining_bytes: usize,
     /// The received part of the next argument's length line.
-    header: Vec<u8>,
+    length_line: Vec<u8>,
 }
 
 /// The next fragment of a long command.
@@ -29,8 +29,8 @@ pub enum Chunk<'a> {
 }
 
 impl StreamingParser {
-    pub(super) const fn new(arguments: usize, remaining: usize) -> Self {
-        Self { arguments, remaining, header: Vec::new() }
+    pub(super) const fn new(arguments: usize, remaining_bytes: usize) -> Self {
+        Self { arguments, remaining_bytes, length_line: Vec::new() }
     }
 
     /// How many arguments have not begun.
@@ -40,12 +40,12 @@ impl StreamingParser {
 
     /// Returns the remaining bytes of the current argument, if one has started.
     pub const fn bytes_left(&self) -> Option<usize> {
-        self.remaining.checked_sub(2)
+        self.remaining_bytes.checked_sub(2)
     }
 
     /// Whether the command has ended.
     pub const fn is_finished(&self) -> bool {
-        self.arguments == 0 && self.remaining == 0
+        self.arguments == 0 && self.remaining_bytes == 0
     }
 
     /// Consumes the next fragment from `bytes`; `None` at the end of the input or of the command.
@@ -59,22 +59,22 @@ impl StreamingParser {
             if let Some(left @ 1..) = self.bytes_left() {
                 let part;
                 (part, *bytes) = bytes.split_at(left.min(bytes.len()));
-                self.remaining -= part.len();
+                self.remaining_bytes -= part.len();
                 return Ok(Some(Chunk::Bytes(part)));
             }
             *bytes = rest;
-            if self.remaining > 0 {
-                self.remaining -= 1;
+            if self.remaining_bytes > 0 {
+                self.remaining_bytes -= 1;
                 continue;
             }
-            self.header.push(byte);
+            self.length_line.push(byte);
             if byte == b'\n' {
-                let length = self.length()?;
-                (self.remaining, self.arguments) = (length + 2, self.arguments - 1);
-                self.header.clear();
+                let length = self.parse_length_line()?;
+                (self.remaining_bytes, self.arguments) = (length + 2, self.arguments - 1);
+                self.length_line.clear();
                 return Ok(Some(Chunk::Length(length)));
             }
-            if self.header.len() > HEADER_MAX {
+            if self.length_line.len() > LENGTH_LINE_MAX {
                 return Err(ProtocolError::LengthLineTooLong);
             }
         }
@@ -91,8 +91,8 @@ impl StreamingParser {
         Ok((bytes.len() - rest.len(), self.is_finished()))
     }
 
-    fn length(&self) -> Result<usize, ProtocolError> {
-        let line = self.header.strip_suffix(b"\r\n").ok_or(ProtocolError::InvalidLength)?;
+    fn parse_length_line(&self) -> Result<usize, ProtocolError> {
+        let line = self.length_line.strip_suffix(b"\r\n").ok_or(ProtocolError::InvalidLength)?;
         let (&first, number) = line.split_first().ok_or(ProtocolError::InvalidLength)?;
         if first != b'$' {
             return Err(ProtocolError::ExpectedBulk(first));

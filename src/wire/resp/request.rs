@@ -56,7 +56,7 @@ pub enum ProtocolError {
 
 /// The result of one call to the parser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ParseStep {
     /// More bytes are needed.
     Incomplete,
     /// A whole command, of this many bytes; without arguments it is to be ignored.
@@ -77,11 +77,11 @@ pub struct RequestParser {
     /// Arguments still to come; `None`: the command has not begun.
     remaining_arguments: Option<usize>,
     /// The length of the current argument, once its length line is parsed.
-    length: Option<usize>,
+    argument_length: Option<usize>,
     /// The number of input bytes parsed so far.
     position: usize,
-    /// The command is whole: the next step begins another.
-    done: bool,
+    /// Whether the current command is fully parsed, so that the next call to `step` starts a new one.
+    is_complete: bool,
 }
 
 impl RequestParser {
@@ -89,28 +89,28 @@ impl RequestParser {
     ///
     /// # Errors
     /// If the input violates the protocol.
-    pub fn step(&mut self, bytes: &[u8], limits: &Limits) -> Result<Step, ProtocolError> {
-        if self.done {
+    pub fn step(&mut self, bytes: &[u8], limits: &Limits) -> Result<ParseStep, ProtocolError> {
+        if self.is_complete {
             self.restart();
         }
-        let Some(&first) = bytes.first() else { return Ok(Step::Incomplete) };
+        let Some(&first) = bytes.first() else { return Ok(ParseStep::Incomplete) };
         let is_whole = if first == b'*' {
             self.parse_array(bytes, limits)?
         } else {
-            self.inline(bytes, limits)?
+            self.parse_inline(bytes, limits)?
         };
         if !is_whole {
-            return Ok(Step::Incomplete);
+            return Ok(ParseStep::Incomplete);
         }
-        self.done = true;
-        Ok(Step::Command(self.position))
+        self.is_complete = true;
+        Ok(ParseStep::Command(self.position))
     }
 
     /// Returns the bytes consumed so far, and a streaming parser for the rest of a command that is incomplete or failed
     /// with [`ProtocolError::InvalidLength`]. Returns `None` if the command's end cannot be found.
     pub fn stream_rest(&self) -> Option<(usize, StreamingParser)> {
-        let missing = self.remaining_arguments.filter(|_| !self.done && !self.is_inline)?;
-        let passing = match self.length {
+        let missing = self.remaining_arguments.filter(|_| !self.is_complete && !self.is_inline)?;
+        let passing = match self.argument_length {
             Some(length) => StreamingParser::new(missing - 1, length + 2),
             None => StreamingParser::new(missing, 0),
         };
@@ -157,12 +157,12 @@ impl RequestParser {
     fn restart(&mut self) {
         self.arguments.clear();
         self.words.clear();
-        (self.remaining_arguments, self.length, self.position) = (None, None, 0);
-        (self.is_inline, self.done) = (false, false);
+        (self.remaining_arguments, self.argument_length, self.position) = (None, None, 0);
+        (self.is_inline, self.is_complete) = (false, false);
     }
 
     /// Parses an inline command, and returns whether it is complete.
-    fn inline(&mut self, bytes: &[u8], limits: &Limits) -> Result<bool, ProtocolError> {
+    fn parse_inline(&mut self, bytes: &[u8], limits: &Limits) -> Result<bool, ProtocolError> {
         let Some(length) = bytes[self.position..].iter().position(|&byte| byte == b'\n') else {
             self.position = bytes.len();
             return if bytes.len() > LINE_MAX { Err(ProtocolError::BigInline) } else { Ok(false) };
@@ -193,7 +193,7 @@ impl RequestParser {
             },
         };
         while missing > 0 {
-            if self.length.is_none() {
+            if self.argument_length.is_none() {
                 missing -= self.parse_short_arguments(bytes, limits, missing);
                 if missing == 0 {
                     break;
@@ -237,7 +237,7 @@ impl RequestParser {
 
     /// Parses the next argument, and returns whether it is complete.
     fn next_argument(&mut self, bytes: &[u8], limits: &Limits) -> Result<bool, ProtocolError> {
-        let length = if let Some(length) = self.length {
+        let length = if let Some(length) = self.argument_length {
             length
         } else {
             match bytes.get(self.position) {
@@ -253,7 +253,7 @@ impl RequestParser {
             self.remaining_arguments = self.remaining_arguments.filter(|_| length.is_ok());
             length?
         };
-        self.length = Some(length);
+        self.argument_length = Some(length);
         if length > limits.argument_max {
             return Err(ProtocolError::InvalidLength);
         }
@@ -264,7 +264,7 @@ impl RequestParser {
         }
         self.arguments.push(self.position..end);
         self.position = end + 2;
-        self.length = None;
+        self.argument_length = None;
         Ok(true)
     }
 
@@ -317,7 +317,7 @@ mod tests {
         let mut parser = RequestParser::default();
         let limits = Limits { argument_max: 1 << 20, arguments_max: 1 << 20 };
         let bytes = b"*1048576\r\n$1048576\r\n";
-        assert_eq!(parser.step(bytes, &limits), Ok(Step::Incomplete));
+        assert_eq!(parser.step(bytes, &limits), Ok(ParseStep::Incomplete));
         assert!(parser.arguments.capacity() < 16 && parser.words.capacity() == 0);
     }
 }

@@ -1,11 +1,11 @@
 //! Tests the parser against Redis' behaviour, and with input that arrives in chunks.
 
-use super::{Limits, Protocol, ProtocolError, RequestParser, Step, Writer};
+use super::{Limits, ParseStep, Protocol, ProtocolError, RequestParser, Writer};
 
-const LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 1 << 20 };
+const PARSER_LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 1 << 20 };
 
 /// All commands of `bytes`, and the error that ends them, if one does.
-fn commands(bytes: &[u8]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
+fn parse_commands(bytes: &[u8]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
     parse_chunked(bytes, &[])
 }
 
@@ -17,9 +17,9 @@ fn parse_chunked(bytes: &[u8], lengths: &[usize]) -> (Vec<Vec<Vec<u8>>>, Option<
     for length in lengths.iter().copied().chain([bytes.len()]) {
         end = bytes.len().min(end + length);
         loop {
-            match parser.step(&bytes[start..end], &LIMITS) {
-                Ok(Step::Incomplete) => break,
-                Ok(Step::Command(length)) => {
+            match parser.step(&bytes[start..end], &PARSER_LIMITS) {
+                Ok(ParseStep::Incomplete) => break,
+                Ok(ParseStep::Command(length)) => {
                     let arguments = parser.arguments(&bytes[start..end]);
                     found.push(arguments.map(<[u8]>::to_vec).collect());
                     start += length;
@@ -31,23 +31,23 @@ fn parse_chunked(bytes: &[u8], lengths: &[usize]) -> (Vec<Vec<Vec<u8>>>, Option<
     (found, None)
 }
 
-fn words(texts: &[&str]) -> Vec<Vec<u8>> {
+fn byte_strings(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
 #[test]
 fn arrays_and_lines_may_follow_each_other() {
     let bytes = b"*2\r\n$3\r\nGET\r\n$3\r\na\r\n\r\nPING  \"a b\\x41\\n\" 'it\\'s'\r\n\r\n*0\r\n*-1\r\n*1\r\n$0\r\n\r\nset k v\n";
-    let (found, error) = commands(bytes);
+    let (found, error) = parse_commands(bytes);
     assert_eq!(error, None);
     let expected = vec![
-        words(&["GET", "a\r\n"]),
-        words(&["PING", "a bA\n", "it's"]),
-        words(&[]),
-        words(&[]),
-        words(&[]),
-        words(&[""]),
-        words(&["set", "k", "v"]),
+        byte_strings(&["GET", "a\r\n"]),
+        byte_strings(&["PING", "a bA\n", "it's"]),
+        byte_strings(&[]),
+        byte_strings(&[]),
+        byte_strings(&[]),
+        byte_strings(&[""]),
+        byte_strings(&["set", "k", "v"]),
     ];
     assert_eq!(found, expected);
 }
@@ -66,15 +66,15 @@ fn error_texts_match_redis() {
         (b"set \"k\"v\r\n", "Protocol error: unbalanced quotes in request"),
         (&vec![b'a'; (64 << 10) + 1], "Protocol error: too big inline request"),
     ] {
-        let (found, error) = commands(bytes);
+        let (found, error) = parse_commands(bytes);
         assert_eq!((found.len(), error.map(|error| error.to_string())), (0, Some(text.to_owned())));
     }
     let mut count = b"*".to_vec();
     count.resize((64 << 10) + 1, b'1');
-    assert_eq!(commands(&count).1, Some(ProtocolError::CountLineTooLong));
+    assert_eq!(parse_commands(&count).1, Some(ProtocolError::CountLineTooLong));
     let mut length = b"*1\r\n$".to_vec();
     length.resize(length.len() + (64 << 10), b'1');
-    assert_eq!(commands(&length).1, Some(ProtocolError::LengthLineTooLong));
+    assert_eq!(parse_commands(&length).1, Some(ProtocolError::LengthLineTooLong));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn pieces_of_any_length_are_the_same_commands() {
             let at = random.usize(0..bytes.len());
             bytes[at] = random.u8(..);
         }
-        let whole = commands(&bytes);
+        let whole = parse_commands(&bytes);
         let lengths: Vec<usize> = (0..bytes.len()).map(|_| random.usize(0..9)).collect();
         assert_eq!(parse_chunked(&bytes, &lengths), whole, "round {round}: {bytes:?}");
     }

@@ -12,9 +12,9 @@ fn file() -> Vec<u8> {
     for (key, size) in [("short", 1), ("long", 300 << 10)] {
         let mut list = Collection::new(Type::List);
         list.push(b"", &vec![7; size]);
-        file.collection(key.as_bytes(), &list, None).expect("room");
+        file.write_collection(key.as_bytes(), &list, None).expect("room");
     }
-    file.select(1);
+    file.select_database(1);
     file.string(b"elsewhere", b"new", None).expect("room");
     file.finish().expect("room")
 }
@@ -37,7 +37,7 @@ fn what_the_cluster_version_lacks_is_found_before_the_flush() {
 fn expiring_fields_are_refused_by_version_4_before_the_flush() {
     let (mut file, mut hash) = (Writer::new(Vec::new()), Collection::new(Type::Hash));
     hash.push_expiring(b"field", b"value", 1 << 43);
-    file.collection(b"hash", &hash, None).expect("room");
+    file.write_collection(b"hash", &hash, None).expect("room");
     let file = file.finish().expect("room");
     for (version, is_refused) in [(4, true), (5, false)] {
         let flag = format!("--cluster-version-max={version}");

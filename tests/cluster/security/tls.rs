@@ -24,9 +24,9 @@ fn under_load(site: &Site, change: impl FnOnce()) {
             let options = LoadOptions {
                 protocol,
                 targets,
-                access: site.access("app", "pw"),
+                auth_and_tls: site.access("app", "pw"),
                 workload: Workload::Mixed,
-                keys: 100,
+                key_count: 100,
                 rate: Some(300),
                 duration: Micros::from_secs(600),
                 ..LoadOptions::default()

@@ -13,7 +13,7 @@ use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_backup::{
-    Backup, BackupError, BackupIo, Identity, Progress, Replica, Request, Response, Verifier,
+    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response, Verifier,
 };
 
 use super::clients::{Counter, number};
@@ -66,7 +66,7 @@ impl World {
     /// Starts the backup program on what is stored.
     pub(super) fn open_backup(&mut self) -> Backup {
         if self.parts.is_empty() {
-            return Backup::create(self, Identity::default()).expect("storing cannot fail");
+            return Backup::create(self, BackupIds::default()).expect("storing cannot fail");
         }
         let mut chain = Verifier::default();
         for part in &self.parts {

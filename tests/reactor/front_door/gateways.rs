@@ -64,7 +64,7 @@ impl Door {
     }
 
     pub(crate) fn disconnect(&mut self, client: ConnectionId) {
-        self.gateway_of(client).closed(client);
+        self.gateway_of(client).on_close(client);
     }
 
     /// As [`say`](Self::say), but waits only for a reply to each line.

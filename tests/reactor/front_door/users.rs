@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use sunstar::acl::{Acl, Edit, Editor, EditorOutput, Policy};
+use sunstar::acl::{Acl, Edit, Editor, EditorOutput, LoginPolicy};
 use sunstar::base::settings::ClusterSettings;
 use sunstar::base::{Freshness, NodeId, UserTable};
 use sunstar::reactor::{AdminOutcome, Input, MasterRequest};
@@ -21,7 +21,7 @@ pub(super) struct Keeper {
 
 impl Default for Keeper {
     fn default() -> Self {
-        let guard = Rc::new(Acl::new(Policy::default(), Freshness::Current).into());
+        let guard = Rc::new(Acl::new(LoginPolicy::default(), Freshness::Current).into());
         Self { guard, editor: Editor::new(acl_lookup, [7; 32]), lags: false }
     }
 }
@@ -52,7 +52,7 @@ impl Door {
         let newer = self.cluster.users.get(&at).filter(|it| it.0.version > known);
         if let Some((table, _)) = newer.filter(|_| !keeper.lags) {
             keeper.guard.borrow_mut().update(table, Freshness::Current);
-            self.at(at).set_guard(&keeper.guard);
+            self.at(at).set_acl(&keeper.guard);
         }
         if let Some(settings) = self.at(at).unstored_settings() {
             keeper.editor.auto_store_settings(settings, &keeper.guard.borrow(), now);

@@ -57,7 +57,7 @@ fn an_element_of_a_later_queue_goes_back_if_its_client_has_left() {
             let worker = door.connect(2);
             door.stuck = vec![worker];
             door.ask_and_pass(worker, pop, rounds);
-            door.gateway.closed(worker);
+            door.gateway.on_close(worker);
             door.settle();
             assert_eq!(door.say(other, "LRANGE b 0 -1"), "*3 $1 x $1 y $1 z", "{pop}: {rounds}");
         }

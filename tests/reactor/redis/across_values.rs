@@ -11,7 +11,7 @@ use crate::front_door::Door;
 const MANY: usize = 60_000;
 
 fn state_bytes(door: &Door) -> u64 {
-    door.cluster.nodes[&NodeId(1)].reactor.memory().state_bytes
+    door.cluster.nodes[&NodeId(1)].reactor.memory_usage().state_bytes
 }
 
 /// A hash of what `DUMP` tells, and the date of expiry.

@@ -90,7 +90,7 @@ fn nothing_is_popped_once_a_wait_has_ended() {
         (|door, other| assert_eq!(door.say_briefly(other, "CLIENT UNBLOCK 1"), ":1"), "*-1"),
         (|door, other| _ = door.say_briefly(other, "CLIENT UNBLOCK 1 ERROR"), "-UNBLOCKED"),
         (|door, other| _ = door.say_briefly(other, "CLIENT KILL ID 1"), ""),
-        (|door, _| door.gateway.closed(ConnectionId(1)), ""),
+        (|door, _| door.gateway.on_close(ConnectionId(1)), ""),
         (|door, _| door.restart(true), ""),
         (
             |door, _| {

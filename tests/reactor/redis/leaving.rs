@@ -26,7 +26,7 @@ fn race(door: &mut Door, command: &str, push: &str, leave: fn(&mut Door, Connect
     door.ask(pusher, push);
     leave(door, worker);
     assert_eq!(door.hear_all(worker), "", "{command}");
-    door.gateway.closed(pusher);
+    door.gateway.on_close(pusher);
 }
 
 fn cut(door: &mut Door, is_cut: bool) {
@@ -55,7 +55,7 @@ const POPS: [(&str, (&str, &str)); 9] = [
 fn what_is_popped_for_a_client_that_has_left_goes_back_as_it_was() {
     for version in [ClusterVersion::THIRD, ClusterVersion::NEWEST] {
         let (mut door, _, other) = door_of(version);
-        for leave in [end, |door: &mut Door, client| door.gateway.closed(client)] {
+        for leave in [end, |door: &mut Door, client| door.gateway.on_close(client)] {
             for (command, (push, check)) in POPS {
                 race(&mut door, command, push, leave);
                 door.script(other, &format!("{check}\nDEL {{t}}q => :1"));
@@ -78,7 +78,7 @@ fn replies_that_were_never_written_go_back_last_first() {
             let (read, whole) = check.split_once(" => ").expect("a command and its reply");
             door.ask_and_pass(other, read, 20);
             assert_ne!(door.heard(other), whole, "{command}");
-            door.gateway.closed(worker);
+            door.gateway.on_close(worker);
             door.settle();
             door.script(other, &format!("{check}\nDEL {{t}}q => :1"));
         }
@@ -150,7 +150,7 @@ fn an_element_goes_back_once_whatever_happens_meanwhile() {
             door.stuck.push(worker);
             door.ask_and_pass(worker, "BLPOP {t}q 0", 20);
             door.script(other, "RPUSH {t}q a b c => :3");
-            door.gateway.closed(worker);
+            door.gateway.on_close(worker);
             door.pass(1);
             trouble(&mut door);
             door.settle();
@@ -168,7 +168,7 @@ fn a_pop_on_several_groups_loses_nothing_either() {
     door.ask_and_pass(worker, "BLPOP b {t}q 0", 20);
     door.script(other, "RPUSH {t}q a b c => :3");
     door.script(other, "LLEN {t}q => :2");
-    door.gateway.closed(worker);
+    door.gateway.on_close(worker);
     door.settle();
     door.script(other, &format!("{}\nDEL {{t}}q => :1", LIST.1));
     race(&mut door, "BLPOP b {t}q 0", LIST.0, end);
@@ -218,7 +218,7 @@ fn all_that_was_sent_before_the_end_of_input_is_answered() {
         client,
         &format!("{pushes}BLPOP {{t}}q 0\r\nMULTI\r\nLLEN {{t}}q\r\nEXEC\r\nSUBSCRIBE c"),
     );
-    door.gateway.received(client, b"*2\r\n$3\r\nDEL\r\n$4\r\n{t}", door.cluster.now);
+    door.gateway.on_input(client, b"*2\r\n$3\r\nDEL\r\n$4\r\n{t}", door.cluster.now);
     end(&mut door, client);
     let heard = door.hear_all(client);
     let tail = ":300 *2 $4 {t}q $1 x +OK +QUEUED *1 :299 *3 $9 subscribe $1 c :1";

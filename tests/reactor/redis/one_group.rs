@@ -226,7 +226,7 @@ fn a_message_waits_for_the_writes_before_it_even_if_its_client_leaves() {
     let (mut door, client, subscriber) = held();
     door.say_briefly(subscriber, "SUBSCRIBE news");
     door.say_briefly(client, "SET x 1\r\nSET h 1\r\nPUBLISH news 1");
-    door.gateway.closed(client);
+    door.gateway.on_close(client);
     assert_eq!(door.hear(subscriber), "");
     assert_eq!(released(&mut door, subscriber), "*3 $7 message $4 news $1 1");
 }

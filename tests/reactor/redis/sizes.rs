@@ -117,7 +117,7 @@ fn a_long_element_is_delivered_or_goes_back() {
     let leaving = door.connect(2);
     door.stuck.push(leaving);
     assert!(door.exchange(leaving, b"BLPOP q 0\r\n").len() < array(["q", &element]).len());
-    door.gateway.closed(leaving);
+    door.gateway.on_close(leaving);
     door.settle();
     door.check(client, &["BLPOP q 0\r\nLLEN q\r\n"], &[&array(["q", &element]), ":1\r\n"]);
 }

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
-use sunstar_history::{CHECKS, Finding, History, Record, RecordsByKey, Shape, Writer, generate};
+use sunstar_history::{CHECKS, Finding, History, Params, Record, RecordsByKey, Writer, generate};
 
 use crate::input::Input;
 use crate::watch::Watch;
@@ -135,8 +135,8 @@ fn write_transactions(
         Workload::Mixed => sunstar_serial::Workload::Mixed,
     };
     let mut shape = sunstar_serial::Config::new(workload, count, arguments.seed);
-    shape.keys = arguments.keys.max(1).try_into().unwrap_or(u32::MAX);
-    shape.clients = arguments.clients.try_into().unwrap_or(count).min(count).max(1);
+    shape.key_count = arguments.keys.max(1).try_into().unwrap_or(u32::MAX);
+    shape.client_count = arguments.clients.try_into().unwrap_or(count).min(count).max(1);
     (shape.unknown_per_mille, shape.failed_per_mille) = (arguments.unknown, 1);
     let write = || -> std::io::Result<()> {
         let mut out = BufWriter::new(std::io::stdout().lock());
@@ -150,12 +150,12 @@ fn write_transactions(
 }
 
 fn write_random(arguments: &Arguments, operations: usize) -> Result<(), String> {
-    let shape = Shape {
+    let shape = Params {
         operations,
-        keys: arguments.keys.max(1),
-        clients: arguments.clients.max(1),
-        groups: 4,
-        values: 0,
+        key_count: arguments.keys.max(1),
+        client_count: arguments.clients.max(1),
+        group_count: 4,
+        distinct_values: 0,
         unknown_per_mille: arguments.unknown,
         rejected_per_mille: 1,
         seed: arguments.seed,
@@ -204,7 +204,7 @@ fn read(inputs: impl Iterator<Item = Result<Input, String>>) -> Result<Vec<Recor
             None => joined = Some(history),
             Some(joined) => {
                 joined
-                    .join(history)
+                    .merge(history)
                     .map_err(|error| format!("{name} cannot be joined: {error}"))?;
             }
         }
@@ -248,7 +248,7 @@ impl ReportedCheck {
             ok: finding.is_clean(),
             seconds,
             checked: finding.checked,
-            undecided: finding.unchecked,
+            undecided: finding.undecided,
             unfinished_keys: unfinished.collect(),
             contradictions: finding.contradictions.iter().map(ToString::to_string).collect(),
             text: finding.to_string(),

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use sunstar::acl::{Acl, Digest, Edit, Policy, Users};
+use sunstar::acl::{Acl, Digest, Edit, LoginPolicy, Users};
 use sunstar::base::{ClusterId, ConnectionId, Freshness, Micros, NodeId, Time};
 use sunstar::placement::ShardMap;
 use sunstar::resp::{Gateway, Output, Settings, View, acl_lookup};
@@ -13,17 +13,17 @@ use sunstar::wire::resp::{Reader, Token};
 /// Without the password, nothing is answered but errors, `QUIT` and `RESET`, and nothing is done.
 pub(super) fn stranger(input: &[u8]) {
     let Some((&piece, input)) = input.split_first() else { return };
-    let (mut gateway, connection) = (gateway(Some(Digest::of(&[7; 40]))), ConnectionId(1));
+    let (mut gateway, connection) = (gateway(Some(Digest::new(&[7; 40]))), ConnectionId(1));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    gateway.connected(connection, (address, address), 0, Time(0));
+    gateway.on_connect(connection, (address, address), 0, Time(0));
     while gateway.poll().is_some() {}
     let mut replies = Vec::new();
     for bytes in input.chunks(usize::from(piece) + 1) {
-        gateway.received(connection, bytes, Time(0));
+        gateway.on_input(connection, bytes, Time(0));
         while let Some(output) = gateway.poll() {
             match output {
                 Output::Send { bytes, .. } => replies.extend(bytes),
-                Output::Native(_) | Output::ToCore { .. } | Output::EditUsers { .. } => {
+                Output::ClientIo(_) | Output::ToCore { .. } | Output::EditUsers { .. } => {
                     panic!("{output:?}")
                 }
                 _ => {}
@@ -41,12 +41,12 @@ fn gateway(first_password: Option<Digest>) -> Gateway {
         smp: 1,
         client_address: "n1:1".to_owned(),
         listeners: vec![([127, 0, 0, 1], 1).into()],
-        forward: true,
+        proxies: true,
         timeout: Micros(1_000_000),
         seed: 1,
         started_at: Time(0),
         wall_offset: 0,
-        memory: 1 << 30,
+        memory_max: 1 << 30,
         process_id: 1,
         run_id: String::new(),
         directory: String::new(),
@@ -59,8 +59,8 @@ fn gateway(first_password: Option<Digest>) -> Gateway {
         settings,
         View { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats },
     );
-    let policy = Policy { first_password, ..Policy::default() };
-    gateway.set_guard(&Rc::new(RefCell::new(Acl::new(policy, Freshness::Current))));
+    let policy = LoginPolicy { first_password, ..LoginPolicy::default() };
+    gateway.set_acl(&Rc::new(RefCell::new(Acl::new(policy, Freshness::Current))));
     gateway
 }
 
@@ -80,8 +80,8 @@ pub(super) fn client(input: &[u8]) {
     let (mut gateway, address) = (gateway(None), SocketAddr::from(([127, 0, 0, 1], 1)));
     // No group answers here, so each line gets a connection that no earlier command holds up.
     for (number, line) in (1..16).zip(input.split_inclusive(|&byte| byte == b'\n')) {
-        gateway.connected(ConnectionId(number), (address, address), 0, Time(0));
-        gateway.received(ConnectionId(number), line, Time(0));
+        gateway.on_connect(ConnectionId(number), (address, address), 0, Time(0));
+        gateway.on_input(ConnectionId(number), line, Time(0));
         gateway.tick(Time(0));
         while let Some(output) = gateway.poll() {
             let Output::Send { bytes, .. } = output else { continue };

@@ -21,10 +21,10 @@ pub(super) fn part(input: &[u8]) {
     if let Some(cut) = part.restore_point {
         assert!(cut.time > WallTime(0));
         assert!(
-            cut.time_offsets
+            cut.expiry_offsets
                 .iter()
                 .take(64)
-                .all(|(slot, ahead)| cut.time_offsets.get(slot) == ahead)
+                .all(|(slot, ahead)| cut.expiry_offsets.get(slot) == ahead)
         );
     }
 }

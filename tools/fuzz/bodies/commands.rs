@@ -49,7 +49,7 @@ pub(super) fn execute(input: &[u8]) {
             }
         }
     }
-    assert_eq!(machine.keys(), store.keys.len() as u64);
+    assert_eq!(machine.key_count(), store.keys.len() as u64);
     for (key, value) in &store.keys {
         assert_eq!(machine.get(key).expect("owned"), Some(value.as_slice()));
     }

@@ -7,9 +7,9 @@ use sunstar::wire::backup::{BackupRequest, BackupStep, FetchRequest};
 use sunstar::wire::client::{
     Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request, RequestBuilder,
     Status, encode_close_session, encode_map_request, encode_open_session, parse_reply,
-    parse_request, route,
+    parse_request, peek_route,
 };
-use sunstar::wire::frame::{Frame, FrameKind, HEADER, Scan, append_frame, scan};
+use sunstar::wire::frame::{Frame, FrameKind, HEADER_LEN, Scanned, append_frame, scan};
 use sunstar::wire::handshake::{ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, Ping};
 use sunstar::wire::map::{SlotRun, parse_map_reply};
 use sunstar::wire::movement::{Message, Order, parse_message, parse_order};
@@ -23,7 +23,7 @@ pub(super) fn client(input: &[u8]) {
                 Request::Write(batch) => {
                     assert_eq!(batch.operations().count(), batch.len());
                     assert!(batch.operations().all(|operation| !operation.key.is_empty()));
-                    assert!(route(frame).is_ok(), "what can be executed can be routed");
+                    assert!(peek_route(frame).is_ok(), "what can be executed can be routed");
                 }
                 Request::Read(batch) => assert_eq!(batch.operations().count(), batch.len()),
                 _ => {}
@@ -32,7 +32,7 @@ pub(super) fn client(input: &[u8]) {
         if let Ok(reply) = parse_reply(frame) {
             assert_eq!(reply.answers().count(), reply.len());
         }
-        let _ = route(frame);
+        let _ = peek_route(frame);
         let _ = parse_map_reply(frame);
         let _ = ClientHello::parse(frame);
         let _ = ClientHello::credentials(frame);
@@ -74,14 +74,14 @@ pub(super) fn control(input: &[u8]) {
             request.encode(&mut again);
             as_written(&again, |frame| assert_eq!(BackupRequest::parse(frame).ok(), Some(request)));
         }
-        let _ = GrowthLimitView::parse(frame).map(|allowance| allowance.memory_of(NodeId(1)));
+        let _ = GrowthLimitView::parse(frame).map(|allowance| allowance.node_memory(NodeId(1)));
         let _ = (Order::raised_version(frame.bytes), Order::date_offset(frame.bytes));
     });
 }
 
 fn as_written<T>(frame: &[u8], look: impl FnOnce(&Frame<'_>) -> T) -> T {
     match scan(&AlignedBuf::copy_of(frame), PEER_FRAME_BODY_MAX) {
-        Ok(Scan::Frame(frame)) => look(&frame),
+        Ok(Scanned::Frame(frame)) => look(&frame),
         other => panic!("a frame of our own making is {other:?}"),
     }
 }
@@ -89,7 +89,7 @@ fn as_written<T>(frame: &[u8], look: impl FnOnce(&Frame<'_>) -> T) -> T {
 /// Scans the input itself, then a frame made of it: its first byte is the kind, the rest the body.
 fn as_received(input: &[u8], body_max: usize, look: impl Fn(&Frame<'_>)) {
     let aligned = AlignedBuf::copy_of(input);
-    if let Ok(Scan::Frame(frame)) = scan(&aligned, body_max) {
+    if let Ok(Scanned::Frame(frame)) = scan(&aligned, body_max) {
         assert!(frame.bytes.len() <= input.len());
         look(&frame);
     }
@@ -99,7 +99,7 @@ fn as_received(input: &[u8], body_max: usize, look: impl Fn(&Frame<'_>)) {
     append_frame(kind, body, &mut bytes);
     let aligned = AlignedBuf::copy_of(&bytes);
     match scan(&aligned, body_max) {
-        Ok(Scan::Frame(frame)) => {
+        Ok(Scanned::Frame(frame)) => {
             assert_eq!((frame.kind, frame.body), (kind, body));
             look(&frame);
         }
@@ -115,7 +115,7 @@ fn input_of(frame: &[u8]) -> Vec<u8> {
 /// Where a header has its kind.
 const HEADER_KIND: usize = 4;
 
-const _: () = assert!(HEADER_KIND < HEADER);
+const _: () = assert!(HEADER_KIND < HEADER_LEN);
 
 pub(super) fn client_seeds() -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
@@ -182,8 +182,10 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| Order::Serve { epoch, slot, transfer }.encode(out));
     add(&|out| Order::SetUsers { version: 1, table: b"users" }.encode(out));
     add(&|out| Order::SetDate { offset_micros: -5 }.encode(out));
-    add(&|out| Message::Transition { epoch, gained: runs(0), lost: runs(50) }.encode(out));
-    add(&|out| Message::Pull { epoch, group, slot, transfer, next: 1, room: 99 }.encode(out));
+    add(&|out| {
+        Message::Transition { epoch, gained_slots: runs(0), lost_slots: runs(50) }.encode(out)
+    });
+    add(&|out| Message::Pull { epoch, group, slot, transfer, chunk: 1, quota: 99 }.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));
     add(&|out| {
         encode_allowance(1 << 20, OnFull::Reject, None, [(NodeId(1), 1 << 30)].into_iter(), out);
@@ -194,6 +196,6 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
         next_chunk: 0,
         slots: vec![(slot, 7)],
     });
-    add(&|out| BackupRequest { request: 1, group, backup: 2, step: step.clone() }.encode(out));
+    add(&|out| BackupRequest { request: 1, group, backup_id: 2, step: step.clone() }.encode(out));
     inputs
 }

@@ -1,7 +1,7 @@
 //! Histories of clients: the file, and the checks of whatever was in it.
 
 use sunstar::history::{
-    History, Outcome, Place, RecordsByKey, Shape, Writer, check_appends, check_counters,
+    History, Outcome, Params, Place, RecordsByKey, Writer, check_appends, check_counters,
     check_order, check_replay, check_search, generate,
 };
 
@@ -26,7 +26,7 @@ pub(super) fn read(input: &[u8]) {
         let _ = finding.to_string();
     }
     // What has an order of places has an order.
-    let decided = replay.unchecked == 0 && search.unfinished_keys.is_empty();
+    let decided = replay.undecided == 0 && search.unfinished_keys.is_empty();
     if decided && order.is_clean() && replay.is_clean() {
         assert!(search.is_clean(), "{search}");
     }
@@ -41,12 +41,12 @@ fn written(history: &History) -> Vec<u8> {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let shape = |seed| Shape {
+    let shape = |seed| Params {
         operations: 12,
-        keys: 3,
-        clients: 3,
-        groups: 1,
-        values: 2,
+        key_count: 3,
+        client_count: 3,
+        group_count: 1,
+        distinct_values: 2,
         unknown_per_mille: 100,
         rejected_per_mille: 50,
         seed,

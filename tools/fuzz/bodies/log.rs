@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar::base::checksum::crc32c;
 use sunstar::base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
-use sunstar::wal::testing::{Disk, config};
+use sunstar::wal::testing::{Disk, test_config};
 use sunstar::wal::{
     BLOCK, EntryRecord, HardStateRecord, Log, LogView, Recovery, SegmentId, SegmentView,
     SnapshotMark,
@@ -21,7 +21,7 @@ type Files = BTreeMap<SegmentId, Vec<u8>>;
 pub(super) fn recover(input: &[u8]) {
     let mut cursor = Cursor(input);
     let reseals = cursor.flag();
-    let config = config(SEGMENT_BLOCKS as u64);
+    let config = test_config(SEGMENT_BLOCKS as u64);
     let mut disk = written(Log::new(config));
     while !cursor.is_empty() {
         damage(&mut disk.files, &mut cursor);

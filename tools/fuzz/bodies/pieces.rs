@@ -37,7 +37,7 @@ fn pieces() -> Vec<Vec<u8>> {
     put(&mut source, 10..25, 30, b"another");
     source.freeze_slot(slot()).expect("it is served");
     let last = source.export(slot()).expect("it is frozen");
-    let mut rounds = open.contents(Index(1));
+    let mut rounds = open.all_chunks(Index(1));
     let mut pieces: Vec<_> = std::iter::from_fn(|| rounds.next_piece(PIECE_BYTES)).collect();
     let mut rounds = last.changes_since(&open, Index(1), pieces.len() as u64);
     pieces.extend(std::iter::from_fn(|| rounds.next_piece(PIECE_BYTES)));

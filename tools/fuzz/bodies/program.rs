@@ -2,15 +2,15 @@
 
 use sunstar::base::{SLOT_COUNT, SlotSet};
 use sunstar::io::parsers::request_headers;
-use sunstar::load::parsers::{cluster_slots, duration, moved};
+use sunstar::load::parsers::{cluster_slots, parse_duration, parse_moved};
 use sunstar::server::parsers;
 
 use super::texts;
 
 /// What `config print` makes of a file is a file that means the same.
 pub(super) fn configuration(input: &[u8]) {
-    let Some(printed) = parsers::configuration(&String::from_utf8_lossy(input)) else { return };
-    let again = parsers::configuration(&printed).unwrap_or_else(|| panic!("refused:\n{printed}"));
+    let Some(printed) = parsers::reprint_config(&String::from_utf8_lossy(input)) else { return };
+    let again = parsers::reprint_config(&printed).unwrap_or_else(|| panic!("refused:\n{printed}"));
     // Origins differ: every default has become the file's.
     let values = |file: &str| {
         let value = |line: &str| line.rsplit_once("  # ").map_or(line, |it| it.0).to_owned();
@@ -29,7 +29,7 @@ pub(super) fn configuration_seeds() -> Vec<Vec<u8>> {
     ]);
     for seed in &seeds {
         let text = String::from_utf8_lossy(seed);
-        assert!(parsers::configuration(&text).is_some(), "{text}");
+        assert!(parsers::reprint_config(&text).is_some(), "{text}");
     }
     seeds
 }
@@ -37,12 +37,12 @@ pub(super) fn configuration_seeds() -> Vec<Vec<u8>> {
 /// The value of a flag. What is printed for it reads back the same.
 pub(super) fn flag(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    for parse in [parsers::size, parsers::cpus, parsers::nodes] {
+    for parse in [parsers::reprint_size, parsers::reprint_cpus, parsers::reprint_nodes] {
         if let Some(printed) = parse(&text) {
             assert_eq!(parse(&printed).as_ref(), Some(&printed));
         }
     }
-    let _ = duration(&text);
+    let _ = parse_duration(&text);
     // A complaint goes to logs, so it must not repeat a password.
     if let Err(complaint) = parsers::redis_url(&text) {
         assert!(!complaint.contains("secret"), "{complaint}");
@@ -87,7 +87,7 @@ pub(super) fn control_groups(input: &[u8]) {
             ["/proc/self/cgroup", "/proc/self/mountinfo"].iter().position(|&it| it == path);
         text.split('|').nth(position.unwrap_or(2)).map(str::to_owned)
     };
-    let (memory, millicpus) = parsers::control_groups(&file);
+    let (memory, millicpus) = parsers::cgroup_limits(&file);
     assert!(memory.or(millicpus).is_none() || text.contains(" - cgroup"));
 }
 
@@ -120,7 +120,7 @@ pub(super) fn redis(input: &[u8]) {
     }
     assert!(parsers::manifest_parts(&text).len() <= text.lines().count());
     assert!(cluster_slots(input).iter().flatten().all(|run| run.0.max(run.1) < SLOT_COUNT));
-    assert!(moved(input).is_none_or(|(_, address)| address.contains(':')));
+    assert!(parse_moved(input).is_none_or(|(_, address)| address.contains(':')));
 }
 
 pub(super) fn redis_seeds() -> Vec<Vec<u8>> {

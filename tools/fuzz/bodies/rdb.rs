@@ -8,11 +8,14 @@ use super::calls::Replica;
 
 /// Reading comes to an end within the input, and every string that was read survives a payload.
 pub(super) fn read(input: &[u8]) {
-    let _ = payload::read(input);
+    let _ = payload::read_value(input);
     let Ok(mut reader) = Reader::new(input) else { return };
     while let Ok(Some(item)) = reader.next_item() {
         if let Item::Key(Record { value: Value::String(text), .. }) = item {
-            assert_eq!(payload::read(&payload::dump_string(&text)).ok(), Some(Value::String(text)));
+            assert_eq!(
+                payload::read_value(&payload::dump_string(&text)).ok(),
+                Some(Value::String(text))
+            );
         }
     }
     assert!(reader.position() <= input.len() as u64);

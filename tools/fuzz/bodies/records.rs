@@ -5,7 +5,7 @@ use sunstar::base::{Bytes, ClusterId, GroupId, Index, Micros, NodeId, Slot};
 use sunstar::merge::Cut;
 use sunstar::raft::Configuration;
 use sunstar::wal::MapFile;
-use sunstar::wire::backup::{Fetched, PinInfo};
+use sunstar::wire::backup::{FetchReply, PinInfo};
 use sunstar::wire::pubsub::{Answer, Batch, BatchId, Kind, Notifications, Packet, Request};
 
 /// What is accepted is the same when written and read again.
@@ -24,9 +24,9 @@ pub(super) fn read(input: &[u8]) {
             assert_eq!(PinInfo::parse(&pinned.encode()).ok(), Some(pinned));
         }
         2 => {
-            let Ok(Fetched { completed, chunks }) = Fetched::parse(bytes) else { return };
+            let Ok(FetchReply { slots_done, chunks }) = FetchReply::parse(bytes) else { return };
             let chunks = chunks.into_iter().map(Vec::from).collect();
-            assert_eq!(Fetched { completed, chunks }.encode(), bytes);
+            assert_eq!(FetchReply { slots_done, chunks }.encode(), bytes);
         }
         3 => {
             let Ok(cut) = Cut::decode(bytes) else { return };
@@ -65,7 +65,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (0, Packet::Batch(id, batch).encode()),
         (0, Packet::Ack(id, vec![answer]).encode()),
         (1, PinInfo { index: Index(9), served_slots, ..PinInfo::default() }.encode()),
-        (2, Fetched { completed: 1, chunks: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
+        (2, FetchReply { slots_done: 1, chunks: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
         (3, cut.encode()),
         (4, configuration.encode().to_vec()),
         (5, MapFile { cluster: ClusterId(7), epoch: 3, map: b"a map".to_vec() }.encode()),

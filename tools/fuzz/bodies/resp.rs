@@ -1,7 +1,9 @@
 //! What clients of Redis send, and replies on their way to them.
 
 use sunstar::client::Reply;
-use sunstar::wire::resp::{Limits, Protocol, Reader, RequestParser, Step, convert, elements_of};
+use sunstar::wire::resp::{
+    Limits, ParseStep, Protocol, Reader, RequestParser, convert, elements_of,
+};
 
 const LIMITS: Limits = Limits { argument_max: 1 << 16, arguments_max: 1 << 10 };
 
@@ -15,12 +17,12 @@ pub(super) fn read(input: &[u8]) {
         let at_once = whole.step(&input[start..], &LIMITS);
         let slowly = loop {
             match pieces.step(&input[start..end], &LIMITS) {
-                Ok(Step::Incomplete) if end < input.len() => end += 1,
+                Ok(ParseStep::Incomplete) if end < input.len() => end += 1,
                 other => break other,
             }
         };
         assert_eq!(at_once, slowly);
-        let Ok(Step::Command(length)) = at_once else { break };
+        let Ok(ParseStep::Command(length)) = at_once else { break };
         let arguments = whole.arguments(&input[start..]);
         assert!(arguments.clone().eq(pieces.arguments(&input[start..end])));
         assert!(arguments.map(<[u8]>::len).sum::<usize>() <= length);

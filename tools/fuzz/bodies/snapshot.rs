@@ -41,7 +41,7 @@ fn drain(
     if reader.header()?.is_none() {
         return Ok(());
     }
-    while let Some(chunk) = reader.chunk()? {
+    while let Some(chunk) = reader.next_chunk()? {
         chunks.push(chunk.to_vec());
     }
     Ok(())
@@ -123,11 +123,11 @@ fn file_of(machine: &Machine) -> Vec<u8> {
     let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
     let header = SnapshotHeader { group: GROUP, index: Index(2), voters, ..Default::default() };
     let mut writer = SnapshotWriter::new(&header);
-    let mut file = writer.header();
+    let mut file = writer.encoded_header();
     for chunk in written(machine) {
-        file.extend(writer.chunk(&chunk));
+        file.extend(writer.encode_chunk(&chunk));
     }
-    file.extend(writer.footer());
+    file.extend(writer.encode_footer());
     file
 }
 

@@ -60,7 +60,7 @@ pub(crate) fn check_history(path: &Path, epochs: &Epochs, pace: &Pace) -> Result
             check: finding.name,
             ok: finding.is_clean(),
             answers: finding.checked,
-            undecided: finding.unchecked,
+            undecided: finding.undecided,
             seconds: pace.now().saturating_sub(start).as_secs_f64(),
             text: finding.to_string(),
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use clap::Parser;
 use sunstar::base::limits::NODES_MAX;
-use sunstar_simulation::{NodeCosts, Shape, measure_costs};
+use sunstar_simulation::{NodeCosts, Spec, measure_costs};
 
 /// Counts messages and memory in clusters with ten groups a node.
 #[derive(Parser)]
@@ -27,15 +27,20 @@ fn main() {
     );
     for nodes in arguments.nodes {
         let nodes = u16::try_from(nodes).expect("at most NODES_MAX");
-        let shape = Shape {
+        let shape = Spec {
             full_mesh_nodes_max: if arguments.full_mesh { usize::MAX } else { 0 },
             segment_bytes: 2 << 20,
-            ..Shape::small(nodes.into(), 10 * u32::from(nodes))
+            ..Spec::small(nodes.into(), 10 * u32::from(nodes))
         };
         let counted = measure_costs(1, shape, &|| ALLOCATED.load(Relaxed));
         for (name, costs) in ["ordinary", "master"].into_iter().zip(counted) {
-            let NodeCosts { sockets, idle_messages, per_move: change, per_crash: crash, memory } =
-                costs;
+            let NodeCosts {
+                idle_sockets: sockets,
+                idle_messages,
+                traffic_per_move: change,
+                traffic_per_crash: crash,
+                heap_bytes: memory,
+            } = costs;
             println!(
                 "{nodes:>5}  {name:<8} {sockets:>8} {idle_messages:>11} {:>9} {:>10} {:>7} {:>11} {:>7}",
                 memory >> 10,

@@ -109,12 +109,12 @@ fn one(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
     let limits = arguments.limits();
     let report = if arguments.trace {
         show_log();
-        let hook = &mut |seen| {
+        let on_update = &mut |seen| {
             if let RunUpdate::TraceLine(line) = seen {
                 println!("{line}");
             }
         };
-        sim::run(seed, &limits, &mut Monitor { trace: true, hook })
+        sim::run(seed, &limits, &mut Monitor { trace: true, on_update })
     } else {
         let order = Order { seed, limits: limits.clone(), twice: !arguments.once };
         Worker::new().run(&order).map_err(|error| error.to_string())?

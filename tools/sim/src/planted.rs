@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar::planted;
-use sunstar_simulation::{Limits, Report, Siege, has_cross_group_txns};
+use sunstar_simulation::{FaultKind, Limits, Report, has_cross_group_txns};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;
@@ -173,13 +173,15 @@ const ACROSS_GROUPS: &[&str] = &[
 ];
 
 /// The lasting fault under which a mistake shows, if no storm shows it.
-fn siege(name: &str) -> Option<Siege> {
+fn siege(name: &str) -> Option<FaultKind> {
     Some(match name {
-        "NothingPassedOn" | "LanesStayApart" | "NeverThaws" | "MarkOutlivesKey" => Siege::Link,
-        "FrozenAwaitsMemory" | "DueKeysPileUp" => Siege::Memory,
-        "FreezesForFullDisk" | "FullOwnerHidesSlots" => Siege::Disk,
-        "EpochsOneByOne" | "NothingOffered" => Siege::Laggard,
-        "StampsWallClock" | "OutageSetsClock" | "SlotSetsClock" | "ReadsWhatIsDue" => Siege::Clocks,
+        "NothingPassedOn" | "LanesStayApart" | "NeverThaws" | "MarkOutlivesKey" => FaultKind::Link,
+        "FrozenAwaitsMemory" | "DueKeysPileUp" => FaultKind::Memory,
+        "FreezesForFullDisk" | "FullOwnerHidesSlots" => FaultKind::Disk,
+        "EpochsOneByOne" | "NothingOffered" => FaultKind::Laggard,
+        "StampsWallClock" | "OutageSetsClock" | "SlotSetsClock" | "ReadsWhatIsDue" => {
+            FaultKind::Clocks
+        }
         _ => return None,
     })
 }

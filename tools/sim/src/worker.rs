@@ -77,12 +77,12 @@ fn run(order: &Order) -> Report {
     let changes = order.limits.map_changes.unwrap_or_default();
     PATIENCE.store(PATIENCE_MS + CHANGE_MS * changes, Relaxed);
     BEGUN.store(cpu_ms() + 1, Relaxed);
-    let hook = &mut |seen| {
+    let on_update = &mut |seen| {
         if let RunUpdate::Elapsed(at) = seen {
             AT.store(at.0, Relaxed);
         }
     };
-    let report = sim::run(order.seed, &order.limits, &mut Monitor { trace: false, hook });
+    let report = sim::run(order.seed, &order.limits, &mut Monitor { trace: false, on_update });
     BEGUN.store(0, Relaxed);
     report
 }

@@ -1,8 +1,7 @@
-//! Replies as Rust values.
+//! Decodes Redis replies into typed Rust values.
 
 use crate::api::reply::Reply;
 
-/// A type that can be decoded from a reply.
 pub(super) trait Decode: Sized {
     /// Decodes a reply, or returns `None` if it has an unexpected type.
     fn decode(reply: Reply) -> Option<Self>;
@@ -81,7 +80,7 @@ pub(super) fn decode_pair_page<T: Decode>(reply: Reply) -> Option<(u64, Vec<T>)>
 }
 
 /// Decodes the reply to a blocking pop, dropping the leading key.
-pub(super) fn pop_reply<T: Decode>(reply: Reply) -> Option<T> {
+pub(super) fn decode_pop_reply<T: Decode>(reply: Reply) -> Option<T> {
     T::decode(match reply {
         Reply::Array(mut values) if values.len() == 2 => values.pop()?,
         Reply::Array(values) => Reply::Array(values.into_iter().skip(1).collect()),

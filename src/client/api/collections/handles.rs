@@ -3,8 +3,8 @@
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
-use super::decode::{Decode, decode_pair_page, pop_reply};
-use super::request::{Request, read, write};
+use super::decode::{Decode, decode_pair_page, decode_pop_reply};
+use super::request::{Request, read_request, write};
 use crate::api::reply::Reply;
 
 /// A field of a hash with its value.
@@ -67,7 +67,7 @@ impl<'a> Hash<'a> {
 
     /// The value of a field (`HGET`).
     pub fn get(self, field: impl AsRef<[u8]>) -> Request<'a, Option<Vec<u8>>> {
-        read("HGET", self.0).arg(field)
+        read_request("HGET", self.0).arg(field)
     }
 
     /// The value of each field (`HMGET`).
@@ -75,27 +75,27 @@ impl<'a> Hash<'a> {
         self,
         fields: impl IntoIterator<Item: AsRef<[u8]>>,
     ) -> Request<'a, Vec<Option<Vec<u8>>>> {
-        read("HMGET", self.0).args(fields)
+        read_request("HMGET", self.0).args(fields)
     }
 
     /// Whether a field exists (`HEXISTS`).
     pub fn contains(self, field: impl AsRef<[u8]>) -> Request<'a, bool> {
-        read("HEXISTS", self.0).arg(field)
+        read_request("HEXISTS", self.0).arg(field)
     }
 
     /// All fields with their values (`HGETALL`).
     pub fn entries(self) -> Request<'a, Vec<Field>> {
-        read("HGETALL", self.0)
+        read_request("HGETALL", self.0)
     }
 
     /// The number of fields (`HLEN`).
     pub fn len(self) -> Request<'a, u64> {
-        read("HLEN", self.0)
+        read_request("HLEN", self.0)
     }
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`HSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Field>)> {
-        read("HSCAN", self.0)
+        read_request("HSCAN", self.0)
             .number(cursor)
             .arg("COUNT")
             .number(count)
@@ -114,22 +114,26 @@ impl<'a> List<'a> {
         end: End,
         elements: impl IntoIterator<Item: AsRef<[u8]>>,
     ) -> Request<'a, u64> {
-        write(end.pick("LPUSH", "RPUSH"), self.0).args(elements)
+        write(end.keyword("LPUSH", "RPUSH"), self.0).args(elements)
     }
 
     /// Pops up to `count` elements (`LPOP`, `RPOP`).
     pub fn pop(self, end: End, count: u32) -> Request<'a, Vec<Vec<u8>>> {
-        write(end.pick("LPOP", "RPOP"), self.0).number(count)
+        write(end.keyword("LPOP", "RPOP"), self.0).number(count)
     }
 
     /// Pops an element, waiting up to `timeout` for one (`BLPOP`, `BRPOP`).
     pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Vec<u8>>> {
-        write(end.pick("BLPOP", "BRPOP"), self.0).timeout_arg(timeout).with_decoder(pop_reply)
+        write(end.keyword("BLPOP", "BRPOP"), self.0)
+            .timeout_arg(timeout)
+            .with_decoder(decode_pop_reply)
     }
 
     /// Moves an element to a list of the same slot, and returns it (`LMOVE`).
     pub fn move_to(self, from: End, target: Self, to: End) -> Request<'a, Option<Vec<u8>>> {
-        write("LMOVE", self.0).arg(target.0).args([from, to].map(|end| end.pick("LEFT", "RIGHT")))
+        write("LMOVE", self.0)
+            .arg(target.0)
+            .args([from, to].map(|end| end.keyword("LEFT", "RIGHT")))
     }
 
     /// Moves an element to a list in the same slot, waiting up to `timeout` for one (`BLMOVE`).
@@ -142,7 +146,7 @@ impl<'a> List<'a> {
     ) -> Request<'a, Option<Vec<u8>>> {
         write("BLMOVE", self.0)
             .arg(target.0)
-            .args([from, to].map(|end| end.pick("LEFT", "RIGHT")))
+            .args([from, to].map(|end| end.keyword("LEFT", "RIGHT")))
             .timeout_arg(timeout)
     }
 
@@ -163,22 +167,22 @@ impl<'a> List<'a> {
 
     /// The element at an index (`LINDEX`).
     pub fn get(self, index: i64) -> Request<'a, Option<Vec<u8>>> {
-        read("LINDEX", self.0).number(index)
+        read_request("LINDEX", self.0).number(index)
     }
 
     /// The index of the first equal element (`LPOS`).
     pub fn position(self, element: impl AsRef<[u8]>) -> Request<'a, Option<u64>> {
-        read("LPOS", self.0).arg(element)
+        read_request("LPOS", self.0).arg(element)
     }
 
     /// The elements from `start` to `stop`, inclusive (`LRANGE`).
     pub fn range(self, start: i64, stop: i64) -> Request<'a, Vec<Vec<u8>>> {
-        read("LRANGE", self.0).number(start).number(stop)
+        read_request("LRANGE", self.0).number(start).number(stop)
     }
 
     /// The number of elements (`LLEN`).
     pub fn len(self) -> Request<'a, u64> {
-        read("LLEN", self.0)
+        read_request("LLEN", self.0)
     }
 }
 
@@ -209,37 +213,37 @@ impl<'a> Set<'a> {
 
     /// Whether a member exists (`SISMEMBER`).
     pub fn contains(self, member: impl AsRef<[u8]>) -> Request<'a, bool> {
-        read("SISMEMBER", self.0).arg(member)
+        read_request("SISMEMBER", self.0).arg(member)
     }
 
     /// All members (`SMEMBERS`).
     pub fn members(self) -> Request<'a, Vec<Vec<u8>>> {
-        read("SMEMBERS", self.0)
+        read_request("SMEMBERS", self.0)
     }
 
     /// The members of this set or any of the others (`SUNION`).
     pub fn union(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
-        read("SUNION", self.0).args(others.iter().map(|other| other.0))
+        read_request("SUNION", self.0).args(others.iter().map(|other| other.0))
     }
 
     /// Returns the members that are also in all of `others` (`SINTER`).
     pub fn intersection(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
-        read("SINTER", self.0).args(others.iter().map(|other| other.0))
+        read_request("SINTER", self.0).args(others.iter().map(|other| other.0))
     }
 
     /// Returns the members that are in none of `others` (`SDIFF`).
     pub fn difference(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
-        read("SDIFF", self.0).args(others.iter().map(|other| other.0))
+        read_request("SDIFF", self.0).args(others.iter().map(|other| other.0))
     }
 
     /// The number of members (`SCARD`).
     pub fn len(self) -> Request<'a, u64> {
-        read("SCARD", self.0)
+        read_request("SCARD", self.0)
     }
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`SSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Vec<u8>>)> {
-        read("SSCAN", self.0).number(cursor).arg("COUNT").number(count)
+        read_request("SSCAN", self.0).number(cursor).arg("COUNT").number(count)
     }
 }
 
@@ -275,27 +279,32 @@ impl<'a> SortedSet<'a> {
 
     /// Pops up to `count` members (`ZPOPMIN`, `ZPOPMAX`).
     pub fn pop(self, end: End, count: u32) -> Request<'a, Vec<Scored>> {
-        write(end.pick("ZPOPMIN", "ZPOPMAX"), self.0).number(count)
+        write(end.keyword("ZPOPMIN", "ZPOPMAX"), self.0).number(count)
     }
 
     /// Pops a member, waiting up to `timeout` for one (`BZPOPMIN`, `BZPOPMAX`).
     pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Scored>> {
-        write(end.pick("BZPOPMIN", "BZPOPMAX"), self.0).timeout_arg(timeout).with_decoder(pop_reply)
+        write(end.keyword("BZPOPMIN", "BZPOPMAX"), self.0)
+            .timeout_arg(timeout)
+            .with_decoder(decode_pop_reply)
     }
 
     /// The score of a member (`ZSCORE`).
     pub fn score(self, member: impl AsRef<[u8]>) -> Request<'a, Option<f64>> {
-        read("ZSCORE", self.0).arg(member)
+        read_request("ZSCORE", self.0).arg(member)
     }
 
     /// How many members come before this one (`ZRANK`).
     pub fn rank(self, member: impl AsRef<[u8]>) -> Request<'a, Option<u64>> {
-        read("ZRANK", self.0).arg(member)
+        read_request("ZRANK", self.0).arg(member)
     }
 
     /// The members from index `start` to `stop`, inclusive, counted from `end`; -1 is the last (`ZRANGE`, `ZREVRANGE`).
     pub fn range(self, end: End, start: i64, stop: i64) -> Request<'a, Vec<Scored>> {
-        read(end.pick("ZRANGE", "ZREVRANGE"), self.0).number(start).number(stop).arg("WITHSCORES")
+        read_request(end.keyword("ZRANGE", "ZREVRANGE"), self.0)
+            .number(start)
+            .number(stop)
+            .arg("WITHSCORES")
     }
 
     /// The first `count` members with these scores (`ZRANGEBYSCORE`).
@@ -304,7 +313,7 @@ impl<'a> SortedSet<'a> {
         scores: impl RangeBounds<f64>,
         count: u32,
     ) -> Request<'a, Vec<Scored>> {
-        read("ZRANGEBYSCORE", self.0)
+        read_request("ZRANGEBYSCORE", self.0)
             .args(score_bounds(&scores))
             .args(["WITHSCORES", "LIMIT", "0"])
             .number(count)
@@ -312,17 +321,17 @@ impl<'a> SortedSet<'a> {
 
     /// The number of members with these scores (`ZCOUNT`).
     pub fn count(self, scores: impl RangeBounds<f64>) -> Request<'a, u64> {
-        read("ZCOUNT", self.0).args(score_bounds(&scores))
+        read_request("ZCOUNT", self.0).args(score_bounds(&scores))
     }
 
     /// The number of members (`ZCARD`).
     pub fn len(self) -> Request<'a, u64> {
-        read("ZCARD", self.0)
+        read_request("ZCARD", self.0)
     }
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`ZSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Scored>)> {
-        read("ZSCAN", self.0)
+        read_request("ZSCAN", self.0)
             .number(cursor)
             .arg("COUNT")
             .number(count)
@@ -350,7 +359,7 @@ impl<'a> Geo<'a> {
         self,
         members: impl IntoIterator<Item: AsRef<[u8]>>,
     ) -> Request<'a, Vec<Option<Position>>> {
-        read("GEOPOS", self.0).args(members)
+        read_request("GEOPOS", self.0).args(members)
     }
 
     /// The distance between two members, if both exist (`GEODIST`).
@@ -359,12 +368,12 @@ impl<'a> Geo<'a> {
         one: impl AsRef<[u8]>,
         other: impl AsRef<[u8]>,
     ) -> Request<'a, Option<f64>> {
-        read("GEODIST", self.0).arg(one).arg(other)
+        read_request("GEODIST", self.0).arg(one).arg(other)
     }
 
     /// The nearest `count` members within `radius`, with their distances (`GEORADIUS_RO`).
     pub fn nearest(self, centre: Position, radius: f64, count: u32) -> Request<'a, Vec<Scored>> {
-        read("GEORADIUS_RO", self.0)
+        read_request("GEORADIUS_RO", self.0)
             .number(centre.longitude)
             .number(centre.latitude)
             .number(radius)
@@ -390,12 +399,12 @@ impl<'a> HyperLogLog<'a> {
 
     /// Returns the estimated number of distinct elements (`PFCOUNT`).
     pub fn count(self) -> Request<'a, u64> {
-        read("PFCOUNT", self.0)
+        read_request("PFCOUNT", self.0)
     }
 }
 
 impl End {
-    const fn pick(self, front: &'static str, back: &'static str) -> &'static str {
+    const fn keyword(self, front: &'static str, back: &'static str) -> &'static str {
         match self {
             Self::Front => front,
             Self::Back => back,

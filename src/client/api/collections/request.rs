@@ -64,13 +64,13 @@ pub(super) fn request_from_words<'a, T: Decode, const N: usize>(
 }
 
 /// Builds a read-only request whose first argument is `key`.
-pub(super) fn read<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
+pub(super) fn read_request<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
     write(name, key).read_only()
 }
 
 impl<'a> Request<'a, Option<Vec<u8>>> {
     pub(crate) fn get(key: &'a [u8]) -> Self {
-        read("GET", key)
+        read_request("GET", key)
     }
 }
 

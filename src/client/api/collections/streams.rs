@@ -4,7 +4,7 @@ use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
 use super::decode::Decode;
-use super::request::{Request, read, request_from_words, write};
+use super::request::{Request, read_request, request_from_words, write};
 use super::stream_values::{Claimed, Entry, EntryId, GroupInfo, Pending};
 use crate::api::reply::Reply;
 
@@ -53,7 +53,7 @@ impl<'a> Stream<'a> {
 
     /// The first `count` entries in a range of IDs (`XRANGE`).
     pub fn range(self, ids: impl RangeBounds<EntryId>, count: u32) -> Request<'a, Vec<Entry>> {
-        read("XRANGE", self.0).args(id_bounds(&ids)).arg("COUNT").number(count)
+        read_request("XRANGE", self.0).args(id_bounds(&ids)).arg("COUNT").number(count)
     }
 
     /// Up to `count` entries after an ID, or all if 0, waiting up to `timeout` for the first (`XREAD`).
@@ -69,7 +69,7 @@ impl<'a> Stream<'a> {
 
     /// The number of entries (`XLEN`).
     pub fn len(self) -> Request<'a, u64> {
-        read("XLEN", self.0)
+        read_request("XLEN", self.0)
     }
 
     /// Returns the stream's consumer groups; fails if the stream does not exist (`XINFO GROUPS`).
@@ -113,7 +113,7 @@ impl<'a> ConsumerGroup<'a> {
 
     /// The first `count` pending entries in a range of IDs (`XPENDING`).
     pub fn pending(self, ids: impl RangeBounds<EntryId>, count: u32) -> Request<'a, Vec<Pending>> {
-        read("XPENDING", self.key).arg(self.name).args(id_bounds(&ids)).number(count)
+        read_request("XPENDING", self.key).arg(self.name).args(id_bounds(&ids)).number(count)
     }
 
     /// Returns a handle to a consumer in this group.

@@ -8,7 +8,6 @@ use crate::api::answer::{Answer, ClientError};
 use crate::api::outcome::Doubt;
 use crate::api::seed::random_u64;
 
-/// The state of a blocking request.
 #[derive(Clone, Debug)]
 pub(super) struct BlockingWait {
     id: String,

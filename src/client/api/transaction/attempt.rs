@@ -57,8 +57,8 @@ impl Attempt {
 
     /// Returns one `UNWATCH` per slot, to release the watch marks that this attempt set on absent keys.
     pub(crate) fn unwatch_calls(&self) -> impl Iterator<Item = Call> {
-        self.watched.iter().filter(|(_, signs)| has_marks(signs)).map(|(&slot, signs)| {
-            let pairs = versions(signs).flatten();
+        self.watched.iter().filter(|(_, signs)| watches_absent_key(signs)).map(|(&slot, signs)| {
+            let pairs = key_version_pairs(signs).flatten();
             Call {
                 slot,
                 bytes: call_of([&b"UNWATCH"[..]].into_iter().chain(pairs)),
@@ -69,11 +69,11 @@ impl Attempt {
 }
 
 /// Returns whether any watched key was absent, and so got a marker record. Its version then has a `.position` suffix.
-pub(super) fn has_marks(signs: &KeyVersions) -> bool {
+pub(super) fn watches_absent_key(signs: &KeyVersions) -> bool {
     signs.values().any(|sign| sign.contains(&b'.'))
 }
 
-pub(super) fn versions(signs: &KeyVersions) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
+pub(super) fn key_version_pairs(signs: &KeyVersions) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
     signs.iter().map(|(key, sign)| [&key[..], sign])
 }
 

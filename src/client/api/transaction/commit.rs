@@ -17,7 +17,7 @@ use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 
-use super::attempt::{Attempt, has_marks, versions};
+use super::attempt::{Attempt, key_version_pairs, watches_absent_key};
 use super::exchange::{Call, CallRound, Exchange, error_from_reply, reply_of};
 use super::result::TransactionError;
 use crate::api::answer::{Answer, ClientError};
@@ -25,12 +25,12 @@ use crate::api::outcome::{Doubt, Rejection};
 use crate::api::reply::Reply;
 use crate::api::seed::random_u64;
 
-/// The replies to the writes. [`TransactionError::Contended`] if another attempt may succeed.
+/// The replies to a transaction's writes, or an error. [`TransactionError::Contended`] means a retry may succeed.
 pub(crate) type TxnResult = Result<Vec<Reply>, TransactionError>;
 
 #[derive(Debug)]
 pub(crate) struct Commit {
-    mode: Mode,
+    mode: Phase,
     outbox: Outbox,
     /// The `UNWATCH` call for each slot that is known to still watch absent keys for this attempt.
     unwatch_calls: BTreeMap<Slot, Call>,
@@ -38,7 +38,7 @@ pub(crate) struct Commit {
 }
 
 #[derive(Debug)]
-enum Mode {
+enum Phase {
     /// Validates a read-only attempt. Holds the reply expected from each slot if no key has changed.
     ValidatingReads(BTreeMap<Slot, Reply>),
     SingleSlot,
@@ -51,7 +51,6 @@ struct TwoPhaseCommit {
     coordinator: Coordinator<Vec<u8>, TransactionError>,
     /// The slots whose availability probes are still in flight.
     pending_probes: BTreeSet<Slot>,
-    /// Whether the coordinator has returned the transaction's result.
     has_result: bool,
 }
 
@@ -81,7 +80,7 @@ impl Commit {
             (Ok(_), true) => start_exec(attempt, wall, &mut outbox),
             // A single read is atomic by itself and needs no validation.
             (Ok(_), false) if attempt.read_count > 1 => start_validation(attempt, &mut outbox),
-            _ => Mode::Unwatching,
+            _ => Phase::Unwatching,
         };
         Self { mode, outbox, unwatch_calls, result }
     }
@@ -117,7 +116,7 @@ impl Exchange for Commit {
     fn round(&mut self) -> Option<CallRound> {
         let mut round = std::mem::take(&mut self.outbox.next_round);
         if round.calls.is_empty() {
-            self.mode = Mode::Unwatching;
+            self.mode = Phase::Unwatching;
             round = CallRound::from_calls(std::mem::take(&mut self.unwatch_calls).into_values());
         }
         Some(round).filter(|round| !round.calls.is_empty())
@@ -126,7 +125,7 @@ impl Exchange for Commit {
     fn take(&mut self, slot: Slot, outcome: Result<Answer, ClientError>, now: Time) {
         self.outbox.now = now;
         match &mut self.mode {
-            Mode::ValidatingReads(unchanged) => {
+            Phase::ValidatingReads(unchanged) => {
                 if !matches!(outcome, Err(ClientError::Rejected(_))) {
                     self.unwatch_calls.remove(&slot);
                 }
@@ -136,18 +135,18 @@ impl Exchange for Commit {
                     Err(error) => self.result = Err(error),
                 }
             }
-            Mode::SingleSlot => self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into)),
-            Mode::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
+            Phase::SingleSlot => self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into)),
+            Phase::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
                 phases.pending_probes.remove(&slot);
                 // Aborting on a failed probe is safe: the coordinator's first step is answered, and its second is not
                 // sent yet.
                 if let Some(error) = outcome.err().filter(|it| is_outage(it) && !phases.has_result)
                 {
-                    (self.mode, self.outbox.next_round) = (Mode::Unwatching, CallRound::default());
+                    (self.mode, self.outbox.next_round) = (Phase::Unwatching, CallRound::default());
                     self.result = Err(error.into());
                 }
             }
-            Mode::TwoPhase(phases) => {
+            Phase::TwoPhase(phases) => {
                 let outcome = step_outcome(outcome);
                 if let Some(told) = phases.coordinator.take(slot, outcome, &mut self.outbox) {
                     phases.has_result = true;
@@ -155,13 +154,13 @@ impl Exchange for Commit {
                 }
             }
             // A failed `UNWATCH` is ignored, because the server drops the watch after a day anyway.
-            Mode::Unwatching => {}
+            Phase::Unwatching => {}
         }
     }
 }
 
-fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Mode {
-    let mut call = exec_head(attempt.watched.values().flat_map(versions));
+fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Phase {
+    let mut call = exec_head(attempt.watched.values().flat_map(key_version_pairs));
     for queued in &attempt.queued_calls {
         push_argument(&mut call, queued);
     }
@@ -169,7 +168,7 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Mode
     let slots: Vec<_> = attempt.slots.into_iter().collect();
     if let [slot] = slots[..] {
         outbox.send(Micros(0), slot, call);
-        return Mode::SingleSlot;
+        return Phase::SingleSlot;
     }
     let how = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
     let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox);
@@ -185,7 +184,7 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Mode
             outbox.next_round.calls.push(Call { slot, bytes, read_only: true });
         }
     }
-    Mode::TwoPhase(Box::new(TwoPhaseCommit { coordinator, pending_probes, has_result: false }))
+    Phase::TwoPhase(Box::new(TwoPhaseCommit { coordinator, pending_probes, has_result: false }))
 }
 
 const fn is_outage(error: &ClientError) -> bool {
@@ -195,22 +194,22 @@ const fn is_outage(error: &ClientError) -> bool {
     )
 }
 
-fn start_validation(attempt: Attempt, outbox: &mut Outbox) -> Mode {
+fn start_validation(attempt: Attempt, outbox: &mut Outbox) -> Phase {
     let mut unchanged = BTreeMap::new();
     for (slot, signs) in attempt.watched {
         // `VERSION` needs no log entry, but does not report the watch marks of absent keys.
-        let read_only = !has_marks(&signs);
+        let read_only = !watches_absent_key(&signs);
         let (bytes, reply) = if read_only {
             let keys = signs.keys().map(Vec::as_slice);
             let bytes = call_of([&b"VERSION"[..]].into_iter().chain(keys));
             (bytes, signs.into_values().map(Reply::Bulk).collect())
         } else {
-            (exec_head(versions(&signs)), Vec::new())
+            (exec_head(key_version_pairs(&signs)), Vec::new())
         };
         outbox.next_round.calls.push(Call { slot, bytes, read_only });
         unchanged.insert(slot, Reply::Array(reply));
     }
-    Mode::ValidatingReads(unchanged)
+    Phase::ValidatingReads(unchanged)
 }
 
 fn step_outcome(

@@ -8,14 +8,14 @@ use sunstar_base::{Micros, Time, WallTime};
 use super::{Attempt, Commit, Exchange, Retries, TransactionError, TxnResult, WatchedRead};
 use crate::{Answer, ClientError, Doubt, Effect, Place, Rejection};
 
-type Canned = Result<&'static str, ClientError>;
+type CannedReply = Result<&'static str, ClientError>;
 
-const UNKNOWN: ClientError = ClientError::Unknown(Doubt::TimedOut);
-const FULL: ClientError = ClientError::Rejected(Rejection::MemoryFull);
+const UNKNOWN_OUTCOME: ClientError = ClientError::Unknown(Doubt::TimedOut);
+const MEMORY_FULL: ClientError = ClientError::Rejected(Rejection::MemoryFull);
 const LOCK_TIMEOUT: Micros = Micros::from_secs(4);
 
 /// Asserts that `exchange` sends exactly the calls in `script`, and answers each after the lock timeout.
-fn run_script(exchange: &mut impl Exchange, script: &[(&str, Canned)]) {
+fn expect_calls(exchange: &mut impl Exchange, script: &[(&str, CannedReply)]) {
     let mut script = script.iter();
     while let Some(round) = exchange.round() {
         for call in round.calls {
@@ -31,9 +31,9 @@ fn run_script(exchange: &mut impl Exchange, script: &[(&str, Canned)]) {
 }
 
 /// Reads the absent key `a`, and commits a write of `key`.
-fn commit(key: &str, wants_writes: bool, script: &[(&str, Canned)]) -> TxnResult {
+fn commit(key: &str, wants_writes: bool, script: &[(&str, CannedReply)]) -> TxnResult {
     let mut attempt = Attempt::default();
-    run_script(
+    expect_calls(
         &mut WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap(),
         &[
             ("VERSION", Ok("*1\r\n_\r\n")),
@@ -43,7 +43,7 @@ fn commit(key: &str, wants_writes: bool, script: &[(&str, Canned)]) -> TxnResult
     );
     attempt.queue(call_of(["SET", key, "1"]));
     let mut commit = Commit::begin(attempt, wants_writes, Time(0), WallTime(0), LOCK_TIMEOUT);
-    run_script(&mut commit, script);
+    expect_calls(&mut commit, script);
     commit.finish()
 }
 
@@ -53,8 +53,11 @@ fn unwatch_is_sent_only_if_exec_definitely_did_not_run() {
     assert_eq!(commit("a", false, &[release]), Ok(Vec::new()));
     assert_eq!(commit("a", true, &[("EXEC", Ok("_\r\n"))]), Err(TransactionError::Contended));
     for (key, name) in [("a", "EXEC"), ("b", "CROSS")] {
-        assert_eq!(commit(key, true, &[(name, Err(FULL)), release]), Err(FULL.into()));
-        assert_eq!(commit(key, true, &[(name, Err(UNKNOWN))]), Err(UNKNOWN.into()));
+        assert_eq!(
+            commit(key, true, &[(name, Err(MEMORY_FULL)), release]),
+            Err(MEMORY_FULL.into())
+        );
+        assert_eq!(commit(key, true, &[(name, Err(UNKNOWN_OUTCOME))]), Err(UNKNOWN_OUTCOME.into()));
     }
     let old = [("CROSS", Ok("-ERR unknown command 'CROSS'\r\n")), release];
     assert_eq!(commit("b", true, &old), Err(TransactionError::ClusterTooOld));
@@ -84,7 +87,7 @@ fn no_slot_is_locked_while_a_write_only_group_is_down() {
 fn a_failed_read_never_makes_the_outcome_unknown() {
     let mut attempt = Attempt::default();
     let mut reading = WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap();
-    run_script(&mut reading, &[("VERSION", Ok("*1\r\n_\r\n")), ("WATCH", Err(UNKNOWN))]);
+    expect_calls(&mut reading, &[("VERSION", Ok("*1\r\n_\r\n")), ("WATCH", Err(UNKNOWN_OUTCOME))]);
     assert_eq!(reading.finish(), Err(ClientError::Rejected(Rejection::TimedOut).into()));
 }
 
@@ -94,7 +97,7 @@ fn an_unknown_outcome_is_not_retried() {
     let mut judge =
         |error| retries.finish_attempt(Ok::<_, TransactionError>(()), Err(error), Time(0));
     assert!(judge(TransactionError::Contended).is_continue());
-    assert_eq!(judge(UNKNOWN.into()), ControlFlow::Break(Err(UNKNOWN.into())));
+    assert_eq!(judge(UNKNOWN_OUTCOME.into()), ControlFlow::Break(Err(UNKNOWN_OUTCOME.into())));
 }
 
 /// Scripts are rejected, because running one at the primary slot relies on key guesses that only cluster version 4 keeps.

@@ -12,7 +12,7 @@ use crate::core::shared::Shared;
 impl Channel {
     /// Fails timed-out commands, abandons unresponsive nodes and schedules the next wake-up. A connection stays open if
     /// other channels still receive replies on it.
-    pub(crate) fn expire(&mut self, shared: &mut Shared) {
+    pub(crate) fn handle_timeouts(&mut self, shared: &mut Shared) {
         self.fail_overdue(shared);
         while let Some(link) = self.silent_link(shared) {
             if shared.is_silent(link) {
@@ -31,7 +31,7 @@ impl Channel {
         {
             *sent_at = shared.now;
         }
-        for batch in self.in_flight.iter_mut().filter(|batch| batch.is_on(link)) {
+        for batch in self.in_flight.iter_mut().filter(|batch| batch.sent_on(link)) {
             batch.state = BatchState::Sent { connection: link, sent_at: shared.now };
         }
         if !shared.waits_while_busy {

@@ -12,7 +12,7 @@
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_wire::client::{Outcome as Fate, ReplyHead, RequestBuilder};
 
-use super::members::Probe;
+use super::members::LeaderProbe;
 use super::{Channel, Session};
 use crate::core::batch::BatchState;
 use crate::core::shared::Shared;
@@ -72,7 +72,7 @@ impl Channel {
         shared.session_owner.is_some()
             && (!self.has_lanes() || self.has_own_lane(shared))
             && self
-                .hint
+                .leader_hint
                 .is_none_or(|it| it == self.target && self.sent_requests().all(is_at_target))
     }
 
@@ -91,14 +91,19 @@ impl Channel {
         }
         for &node in &self.members {
             if self.probes.iter().all(|it| it.node != node) {
-                self.probes.push(Probe { node, link: None, request_id: None, due: shared.now });
+                self.probes.push(LeaderProbe {
+                    node,
+                    link: None,
+                    request_id: None,
+                    due_at: shared.now,
+                });
             }
         }
         // Skip a single-lane group's leader: it answers probes without confirming its leadership, even if deposed.
         let only_leader = (!self.has_lanes()).then_some(self.target);
         for probe in self.probes.iter_mut().filter(|it| Some(it.node) != only_leader) {
-            if shared.now < probe.due {
-                shared.schedule_wakeup(probe.due);
+            if shared.now < probe.due_at {
+                shared.schedule_wakeup(probe.due_at);
             } else if probe.request_id.is_none() {
                 probe.link = probe.link.or_else(|| shared.acquire_link(probe.node, self.group));
                 if let Some(link) = probe.link.filter(|&link| shared.is_ready(link)) {
@@ -142,14 +147,15 @@ impl Channel {
             Fate::NotLeader => {}
             _ => pause = PROBE_PAUSE_MAX,
         }
-        (self.probes[at].request_id, self.probes[at].due) = (None, shared.now + pause);
+        (self.probes[at].request_id, self.probes[at].due_at) = (None, shared.now + pause);
     }
 
     /// Resets the probe that used a closed connection, and schedules its retry.
     pub(super) fn reset_probe(&mut self, link: ConnectionId, shared: &mut Shared) {
         if let Some(probe) = self.probes.iter_mut().find(|it| it.link == Some(link)) {
-            (probe.link, probe.request_id, probe.due) = (None, None, shared.now + PROBE_PAUSE_MAX);
-            shared.schedule_wakeup(probe.due);
+            (probe.link, probe.request_id, probe.due_at) =
+                (None, None, shared.now + PROBE_PAUSE_MAX);
+            shared.schedule_wakeup(probe.due_at);
             shared.release_link(link);
         }
     }

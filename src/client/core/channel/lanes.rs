@@ -66,14 +66,14 @@ impl Channel {
         }
     }
 
-    /// Whether the group has several lanes.
     pub(crate) const fn has_lanes(&self) -> bool {
         self.lanes.is_multi_lane()
     }
 
     /// Whether the client is a gateway whose node leads one of several lanes.
     pub(super) fn has_own_lane(&self, shared: &Shared) -> bool {
-        self.has_lanes() && shared.session_owner.is_some_and(|owner| self.hint == Some(owner.node))
+        self.has_lanes()
+            && shared.session_owner.is_some_and(|owner| self.leader_hint == Some(owner.node))
     }
 
     /// Selects a nearby lane leader as the target. The client number spreads clients over the leaders.
@@ -106,7 +106,11 @@ impl Channel {
             return None;
         }
         let unanswered = |link| -> usize {
-            self.in_flight.iter().filter(|it| it.is_on(link)).map(|it| it.frame.bytes().len()).sum()
+            self.in_flight
+                .iter()
+                .filter(|it| it.sent_on(link))
+                .map(|it| it.frame.bytes().len())
+                .sum()
         };
         let (at, link) = self
             .near_leaders(shared)

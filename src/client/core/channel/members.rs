@@ -6,13 +6,12 @@ use crate::core::shared::Shared;
 
 /// An empty read that a stalled channel sends to one member to discover the leader.
 #[derive(Debug)]
-pub(super) struct Probe {
+pub(super) struct LeaderProbe {
     pub(super) node: NodeId,
     pub(super) link: Option<ConnectionId>,
     /// The request ID of the probe in flight, if any.
     pub(super) request_id: Option<u64>,
-    /// The earliest time for the next probe of this member.
-    pub(super) due: Time,
+    pub(super) due_at: Time,
 }
 
 /// A channel's view of its group's lane leaders.
@@ -45,7 +44,6 @@ impl Lanes {
         self.leaders.iter().any(|it| it.node == node && !it.has_failed)
     }
 
-    /// Whether `link` is the connection to one of the leaders.
     pub(super) fn uses_link(&self, link: ConnectionId) -> bool {
         self.leaders.iter().any(|it| it.link == Some(link))
     }

@@ -25,9 +25,9 @@ use std::collections::VecDeque;
 
 use sunstar_base::limits::SESSION_WINDOW_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
-use sunstar_wire::client::{FOLLOWS, encode_open_owned_session, encode_open_session};
+use sunstar_wire::client::{ORDERED, encode_open_owned_session, encode_open_session};
 
-use self::members::{Lanes, Probe};
+use self::members::{Lanes, LeaderProbe};
 use super::batch::{Batch, BatchState, StagedBatch};
 use super::fields::Fields;
 use super::planted::{PlantedBug, is_planted};
@@ -39,7 +39,6 @@ use crate::api::Rejection;
 #[derive(Debug)]
 pub(super) struct Channel {
     pub(super) group: GroupId,
-    /// This channel's index in the client's channel list.
     own_index: usize,
     /// Whether the latest shard map lists the group. If not, no new command is sent, and the channel is removed once
     /// its outstanding frames are resolved.
@@ -50,13 +49,13 @@ pub(super) struct Channel {
     target: NodeId,
     lanes: Lanes,
     /// In a gateway, the group's leader according to the local node.
-    hint: Option<NodeId>,
+    leader_hint: Option<NodeId>,
     /// The moving average of the group's response time. Zero before the first reply.
     latency: Micros,
     /// When the channel started connecting or being redirected. Cleared once a node serves the group.
     leader_search_start: Option<Time>,
     /// The leader-discovery probe for each member. Empty unless the channel is stalled.
-    probes: Vec<Probe>,
+    probes: Vec<LeaderProbe>,
     /// The leader that will become the target, and the connection being opened to it.
     next_target: Option<(NodeId, ConnectionId)>,
     /// The earliest time for the next attempt to switch away from a responsive target.
@@ -74,14 +73,13 @@ pub(super) struct Channel {
     /// The end of the current back-off, before which nothing is sent.
     resume_at: Time,
     /// Failures and refusals since the last success.
-    failures: u32,
+    failure_count: u32,
     /// The latest failure reason, which is reported for commands that time out.
     last_rejection: Rejection,
     /// Whether the channel is in the client core's `dirty_channels`.
     pub(super) is_dirty: bool,
 }
 
-/// The channel's session with its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Session {
     Closed,
@@ -110,7 +108,7 @@ impl Channel {
             members: Vec::new(),
             target: NodeId::default(),
             lanes: Lanes::default(),
-            hint: None,
+            leader_hint: None,
             latency: Micros(0),
             leader_search_start: None,
             probes: Vec::new(),
@@ -123,7 +121,7 @@ impl Channel {
             staged_reads: VecDeque::new(),
             in_flight: VecDeque::new(),
             resume_at: Time(0),
-            failures: 0,
+            failure_count: 0,
             last_rejection: Rejection::Unreachable,
             is_dirty: false,
         }
@@ -149,7 +147,7 @@ impl Channel {
             return;
         }
         // Prefer the local lane leader, because a map from another node would name that node as leader.
-        let leader = self.hint.filter(|_| self.has_own_lane(shared)).unwrap_or(leader);
+        let leader = self.leader_hint.filter(|_| self.has_own_lane(shared)).unwrap_or(leader);
         if members.contains(&leader) {
             self.target = leader;
         } else if !members.contains(&self.target) {
@@ -207,7 +205,7 @@ impl Channel {
         if command.is_read() {
             staged.push(Sequence(0), command, caller);
         } else {
-            let flags = command.flags | if shared.flags_chained_writes { FOLLOWS } else { 0 };
+            let flags = command.flags | if shared.flags_chained_writes { ORDERED } else { 0 };
             staged.push(self.next_sequence, &Fields { flags, ..*command }, caller);
             self.next_sequence.0 += 1;
         }
@@ -269,14 +267,12 @@ impl Channel {
         shared.is_ready(link).then_some(link)
     }
 
-    /// Releases the connections to the current target and the next target.
     pub(super) fn release_target_links(&mut self, shared: &mut Shared) {
         for link in self.link.take().into_iter().chain(self.next_target.take().map(|it| it.1)) {
             shared.release_link(link);
         }
     }
 
-    /// Releases the connections to all of the group's members.
     pub(super) fn release_all_links(&mut self, shared: &mut Shared) {
         self.release_target_links(shared);
         self.lanes.release_links(shared);
@@ -322,7 +318,7 @@ impl Channel {
         for batch in &mut self.in_flight {
             if batch.state == BatchState::Waiting {
                 shared.counters.frames_repeated += 1;
-                send(batch, self.own_index, link, shared);
+                send_batch(batch, self.own_index, link, shared);
             }
         }
     }
@@ -384,7 +380,7 @@ impl Channel {
             maybe_ran: false,
             blocks_staged_writes,
         };
-        send(&mut batch, self.own_index, link, shared);
+        send_batch(&mut batch, self.own_index, link, shared);
         self.in_flight.push_back(batch);
     }
 
@@ -395,7 +391,7 @@ impl Channel {
     }
 
     /// Whether the command with this ticket is staged or in flight.
-    pub(super) fn contains(&self, ticket: u64) -> bool {
+    pub(super) fn has_command(&self, ticket: u64) -> bool {
         let staged = self.staged_writes.iter().chain(&self.staged_reads).map(|it| &it.callers);
         self.in_flight
             .iter()
@@ -429,8 +425,8 @@ impl Channel {
 
     /// Records a failure and pauses the channel with exponential back-off.
     fn back_off(&mut self, shared: &mut Shared) {
-        self.failures = self.failures.saturating_add(1);
-        self.resume_at = shared.now + shared.backoff(self.failures);
+        self.failure_count = self.failure_count.saturating_add(1);
+        self.resume_at = shared.now + shared.backoff(self.failure_count);
     }
 
     /// Discards the session, and reroutes the staged writes so that they are renumbered in the next session.
@@ -451,7 +447,7 @@ impl Channel {
     }
 }
 
-fn send(batch: &mut Batch, channel: usize, link: ConnectionId, shared: &mut Shared) {
+fn send_batch(batch: &mut Batch, channel: usize, link: ConnectionId, shared: &mut Shared) {
     shared.schedule_send(link).send(batch, channel);
     batch.state = BatchState::Sent { connection: link, sent_at: shared.now };
     shared.counters.frames_sent += 1;

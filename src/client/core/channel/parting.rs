@@ -10,7 +10,6 @@ impl Channel {
         self.is_in_map = false;
     }
 
-    /// Whether the newest map lists the group.
     pub(crate) const fn is_in_map(&self) -> bool {
         self.is_in_map
     }

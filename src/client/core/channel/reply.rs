@@ -50,17 +50,17 @@ impl Channel {
         match reply.head.outcome {
             Fate::Ok => {
                 self.session = Session::Open(reply.head.session);
-                self.failures = 0;
+                self.failure_count = 0;
             }
             fate @ (Fate::NotLeader | Fate::WrongGroup) => {
                 shared.map_stale |= fate == Fate::WrongGroup;
                 self.redirect(link, reply.head.leader, shared);
             }
             fate => {
-                self.last_rejection = rejection(fate);
+                self.last_rejection = status_to_rejection(fate);
                 // A disk that is too full to open a session is also too full for the writes that wait for the session.
                 if fate == Fate::DiskFull && !reply.is_empty() {
-                    let before = shared.unrouted.len();
+                    let before = shared.unrouted_commands.len();
                     self.unstage_writes(shared);
                     self.forward_or_reject(before, reply, shared);
                 } else if fate == Fate::DiskFull {
@@ -107,8 +107,8 @@ impl Channel {
             return self.complete_batch(at, reply, shared);
         }
         let batch = &mut self.in_flight[at];
-        if !batch.is_on(link) {
-            // The rejection of an abandoned attempt says nothing about the current attempt.
+        if !batch.sent_on(link) {
+            // Ignore the rejection, because it answers an earlier attempt on a connection that the frame no longer uses.
             return Ok(());
         }
         match reply.head.outcome {
@@ -126,12 +126,12 @@ impl Channel {
             fate @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull) if !batch.maybe_ran => {
                 let batch = self.in_flight.remove(at).expect("found above");
                 if reply.is_empty() {
-                    fail_batch(batch, Outcome::Rejected(rejection(fate)), shared);
+                    fail_batch(batch, Outcome::Rejected(status_to_rejection(fate)), shared);
                 } else {
                     if batch.blocks_staged_writes {
                         self.unstage_writes(shared);
                     }
-                    let before = shared.unrouted.len();
+                    let before = shared.unrouted_commands.len();
                     shared.reroute_batch(batch);
                     self.forward_or_reject(before, reply, shared);
                 }
@@ -139,7 +139,7 @@ impl Channel {
             fate => {
                 batch.state = BatchState::Waiting;
                 batch.maybe_ran |= !is_refusal(fate);
-                self.last_rejection = rejection(fate);
+                self.last_rejection = status_to_rejection(fate);
                 self.back_off(shared);
             }
         }
@@ -164,7 +164,7 @@ impl Channel {
                     Evidence::default(),
                 );
             } else {
-                shared.unrouted.push(stray);
+                shared.unrouted_commands.push(stray);
             }
         }
         if batch.blocks_staged_writes {
@@ -175,8 +175,8 @@ impl Channel {
     /// Handles the unrouted commands from index `first` on, which a group rejected for lack of space. A command is
     /// forwarded if `refusal` names another owner for its slot, and fails otherwise.
     fn forward_or_reject(&self, first: usize, refusal: &ReplyView<'_>, shared: &mut Shared) {
-        let outcome = Outcome::Rejected(rejection(refusal.head.outcome));
-        for command in shared.unrouted.split_off(first) {
+        let outcome = Outcome::Rejected(status_to_rejection(refusal.head.outcome));
+        for command in shared.unrouted_commands.split_off(first) {
             if let Some(target) = refusal.redirect_for(command.slot()) {
                 shared.redirected.push(Misrouted {
                     command,
@@ -203,7 +203,7 @@ impl Channel {
             return Err(ReplyMismatch);
         }
         let batch = self.in_flight.remove(at).expect("found by the caller");
-        self.failures = 0;
+        self.failure_count = 0;
         let (mut again, mut offset) = (false, 0);
         let evidence = batch.command_identities();
         let (mut commands, mut verdicts) = (Vec::new(), AnswerClassifier::new(&batch));
@@ -297,18 +297,18 @@ impl Channel {
         let known = shared.routing.as_ref().is_some_and(|map| map.addresses.contains_key(&leader));
         if known && leader != self.target {
             self.target = leader;
-            self.failures = self.failures.saturating_add(1);
-            if self.failures as usize > self.members.len() {
+            self.failure_count = self.failure_count.saturating_add(1);
+            if self.failure_count as usize > self.members.len() {
                 // The leader hints form a loop, so back off until the nodes agree.
-                self.resume_at = shared.now + shared.backoff(self.failures);
+                self.resume_at = shared.now + shared.backoff(self.failure_count);
             }
         } else {
             self.back_off(shared);
-            if !self.failures.is_multiple_of(TRIES_PER_MEMBER) {
+            if !self.failure_count.is_multiple_of(TRIES_PER_MEMBER) {
                 return;
             }
             // If no known member knows a leader, the group's membership may have changed.
-            let tried = (self.failures / TRIES_PER_MEMBER) as usize;
+            let tried = (self.failure_count / TRIES_PER_MEMBER) as usize;
             shared.map_stale |= tried.is_multiple_of(self.members.len());
             self.rotate_target();
         }
@@ -321,7 +321,7 @@ impl Channel {
 
     /// Stops waiting for replies on `link`. Its frames may have executed, and will be resent.
     pub(super) fn abandon_requests(&mut self, link: ConnectionId) {
-        for batch in self.in_flight.iter_mut().filter(|batch| batch.is_on(link)) {
+        for batch in self.in_flight.iter_mut().filter(|batch| batch.sent_on(link)) {
             batch.mark_reply_lost();
         }
         if matches!(self.session, Session::Opening { connection, .. } if connection == link) {
@@ -359,13 +359,13 @@ impl Channel {
         self.last_rejection = Rejection::Unreachable;
         self.leader_search_start.get_or_insert(shared.now);
         self.rotate_target();
-        if self.failures == 0 {
+        if self.failure_count == 0 {
             // Retry at once after the first failure: the leader probably died, and another node may know its successor.
-            self.failures = 1;
+            self.failure_count = 1;
         } else {
             self.back_off(shared);
             // Every member has been tried. If the group has left them all, only a new map can say where it is.
-            shared.map_stale |= (self.failures as usize).is_multiple_of(self.members.len());
+            shared.map_stale |= (self.failure_count as usize).is_multiple_of(self.members.len());
         }
     }
 }
@@ -377,7 +377,6 @@ fn splits_atomic_batch(batch: &Batch, reply: &ReplyView<'_>) -> bool {
     reply.answers().any(is_elsewhere) && !reply.answers().all(is_elsewhere)
 }
 
-/// Gives every command of `batch` the same outcome.
 pub(super) fn fail_batch(batch: Batch, outcome: Outcome<'static>, shared: &mut Shared) {
     shared.fail_all(batch.callers.iter().zip(batch.command_identities()), outcome);
     shared.recycle_batch(batch.frame, batch.callers);
@@ -427,8 +426,7 @@ fn is_refusal(fate: Fate) -> bool {
     )
 }
 
-/// Converts a frame's reply status into the rejection reported to the caller.
-fn rejection(fate: Fate) -> Rejection {
+fn status_to_rejection(fate: Fate) -> Rejection {
     match fate {
         Fate::NotLeader | Fate::Superseded => Rejection::NoLeader,
         Fate::Overloaded => Rejection::Overloaded,

@@ -7,7 +7,7 @@ use sunstar_wire::client::{Answer, OperationKind, Status};
 use super::verdict::AnswerVerdict;
 use crate::api::{Applied, Effect, Evidence, Outcome};
 use crate::core::batch::{Batch, decode_all};
-use crate::core::completions::{Step, is_internal_ticket};
+use crate::core::completions::{Internal, is_internal_ticket};
 use crate::core::stray::Unrouted;
 
 /// Returns whether an answer may start a chunked transfer, depending on the kind of command.
@@ -27,7 +27,7 @@ pub(super) fn step_outcome(
     row: Answer,
     value: &[u8],
     evidence: Evidence,
-) -> Option<Step> {
+) -> Option<Internal> {
     let ticket = batch.callers[at].ticket;
     let applied = |effect| {
         Outcome::Applied(Applied { effect, number: row.number, value: &[], place: evidence.place })
@@ -38,7 +38,7 @@ pub(super) fn step_outcome(
         AnswerVerdict::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
         _ => return None,
     };
-    let step = Step { ticket, outcome, evidence, value: value.to_vec(), command: None };
+    let step = Internal { ticket, outcome, evidence, value: value.to_vec(), command: None };
     if is_internal_ticket(ticket) {
         return Some(step);
     }
@@ -51,5 +51,5 @@ pub(super) fn step_outcome(
         OperationKind::Call => row.status == Status::Ok,
         _ => false,
     };
-    is_long.then(|| Step { command: Some(command.clone()), ..step })
+    is_long.then(|| Internal { command: Some(command.clone()), ..step })
 }

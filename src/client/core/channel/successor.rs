@@ -43,7 +43,7 @@ impl Channel {
         is_up: impl Fn(NodeId) -> bool,
         shared: &mut Shared,
     ) -> bool {
-        let is_news = std::mem::replace(&mut self.hint, leader) != leader;
+        let is_news = std::mem::replace(&mut self.leader_hint, leader) != leader;
         let counts = self.has_own_lane(shared) || is_news && !self.has_lanes();
         let Some(leader) = leader.filter(|_| counts) else { return is_news };
         if !is_news {

@@ -14,7 +14,6 @@ use crate::core::planted::{PlantedBug, is_planted};
 use crate::core::shared::{Misrouted, Shared};
 use crate::core::stray::{Caller, Unrouted};
 
-/// The classification of a group's answer to one command.
 pub(super) enum AnswerVerdict {
     Applied(Effect),
     /// The command is blocked, waiting for an element.
@@ -31,7 +30,6 @@ pub(super) struct NoEffectProof {
     redirect_to: Option<GroupId>,
 }
 
-/// Classifies the answers to one frame, in order.
 pub(super) struct AnswerClassifier<'a> {
     batch: &'a Batch,
     /// Whether the previous read has no result yet. If so, reads ordered after it are resent, so that they see no older
@@ -49,7 +47,7 @@ impl<'a> AnswerClassifier<'a> {
     #[inline]
     pub(super) fn classify(&mut self, row: Answer, value: &[u8], caller: &Caller) -> AnswerVerdict {
         let is_behind_lock =
-            self.locked_stream == Some(caller.stream) && row.status != Status::WrongSlot;
+            self.locked_stream == Some(caller.order_stream) && row.status != Status::WrongSlot;
         if self.previous_read_pending && caller.follows_previous || is_behind_lock {
             return AnswerVerdict::Resubmit(NoEffectProof { redirect_to: None });
         }
@@ -57,14 +55,13 @@ impl<'a> AnswerClassifier<'a> {
             || caller.is_redis_command && value == FOREIGN_KEY_ANSWER)
             && self.batch.write_id.is_none();
         if self.previous_read_pending && row.status == Status::WrongSlot && !value.is_empty() {
-            self.locked_stream = Some(caller.stream);
+            self.locked_stream = Some(caller.order_stream);
         }
         AnswerVerdict::from_answer(row, self.batch)
     }
 }
 
 impl AnswerVerdict {
-    /// Classifies the answer `row` to a command of `batch`.
     #[inline]
     pub(super) fn from_answer(row: Answer, batch: &Batch) -> Self {
         let is_read = batch.write_id.is_none();
@@ -74,7 +71,7 @@ impl AnswerVerdict {
                 let named = GroupId(u32::try_from(row.number).unwrap_or_default());
                 Self::Resubmit(NoEffectProof { redirect_to: Some(named) })
             }
-            // This status means that the group deferred the command, since the client never exceeds the session window.
+            // The client never exceeds the session window, so `WindowExceeded` means that the group deferred the command.
             Status::WindowExceeded => Self::Resubmit(NoEffectProof { redirect_to: None }),
             Status::ReplyFull if is_read || is_planted(PlantedBug::ExecutedSentAgain) => {
                 Self::Resubmit(NoEffectProof { redirect_to: None })
@@ -102,7 +99,7 @@ impl NoEffectProof {
             Some(target) => {
                 shared.redirected.push(Misrouted { command, source, target, lock: value.to_vec() });
             }
-            None => shared.unrouted.push(command),
+            None => shared.unrouted_commands.push(command),
         }
     }
 }

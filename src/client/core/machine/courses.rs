@@ -35,7 +35,7 @@ impl Core {
         {
             self.chain_or_park(slot, &commands[0], caller);
         } else if !self.waiters.is_empty()
-            && let Some(place) = self.waiters.find_by_stream(caller.stream, slot)
+            && let Some(place) = self.waiters.find_by_stream(caller.order_stream, slot)
             && !bypasses_locks(&commands[0])
             && !is_planted(PlantedBug::PipelinePassesHold)
         {
@@ -73,15 +73,15 @@ impl Core {
 
     /// Routes the commands that channels have returned, and those whose redirect pause has ended.
     pub(super) fn route_pending(&mut self) {
-        let resume_at = self.redirects.resume(self.shared.now, &mut self.shared.unrouted);
+        let resume_at = self.redirects.resume(self.shared.now, &mut self.shared.unrouted_commands);
         if let Some(time) = resume_at {
             self.shared.schedule_wakeup(time);
         }
-        if self.shared.unrouted.is_empty() {
+        if self.shared.unrouted_commands.is_empty() {
             return;
         }
-        let mut strays = std::mem::take(&mut self.shared.unrouted);
-        // Commands of about the same age share a frame, which has one deadline.
+        let mut strays = std::mem::take(&mut self.shared.unrouted_commands);
+        // Sort the commands so that each frame, which has a single deadline, holds commands of about the same age.
         strays.sort_by_key(|stray| (stray.caller.submit_order, stray.caller.deadline));
         for stray in strays {
             self.route(stray.slot(), &stray.fields(), stray.caller);
@@ -99,15 +99,15 @@ impl Core {
             if !lock.is_empty() {
                 self.wait_for_lock(stray, lock);
             } else if self.channel_of(slot) != Some(source) {
-                self.shared.unrouted.push(stray);
+                self.shared.unrouted_commands.push(stray);
             } else if let Some(target) = self.channel_of_group(target) {
                 let turn = Redirect { source, target, owner: self.mapped_channel(slot) };
                 self.shared.map_stale |=
                     self.redirects.record(slot, turn, self.shared.now, &mut self.shared.random);
-                self.shared.unrouted.push(stray);
+                self.shared.unrouted_commands.push(stray);
             } else {
                 let waiting = self.redirects.remove_redirect(slot);
-                self.shared.unrouted.extend(waiting);
+                self.shared.unrouted_commands.extend(waiting);
                 self.await_map(stray);
             }
         }
@@ -116,7 +116,7 @@ impl Core {
     /// Discards all slot redirects, which a newer map supersedes, and requeues their paused commands.
     pub(super) fn clear_redirects(&mut self) {
         let waiting = self.redirects.clear();
-        self.shared.unrouted.extend(waiting);
+        self.shared.unrouted_commands.extend(waiting);
     }
 
     /// Rejects the commands that timed out while waiting to be routed.
@@ -139,7 +139,7 @@ impl Core {
     /// Rejects all commands that are waiting to be routed, because the client is closing.
     pub(super) fn reject_unrouted(&mut self) {
         self.clear_redirects();
-        let mut strays = std::mem::take(&mut self.shared.unrouted);
+        let mut strays = std::mem::take(&mut self.shared.unrouted_commands);
         strays.append(&mut self.awaiting_map);
         strays.extend(
             std::mem::take(&mut self.waiters).entries.into_values().flat_map(|it| it.commands),
@@ -147,7 +147,7 @@ impl Core {
         self.reject_all(&strays, Rejection::Closed);
     }
 
-    /// The channel of the group to be asked for `slot`, as far as is known.
+    /// Returns the channel that `slot` is routed to, by a redirect or else by the shard map.
     pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
         self.redirects.channel_of(slot).or_else(|| self.mapped_channel(slot))
     }
@@ -165,7 +165,7 @@ impl Core {
 
     /// The channel of a group that the newest map lists.
     fn channel_of_group(&self, group: GroupId) -> Option<usize> {
-        let position = *self.by_group.get(&group)?;
+        let position = *self.channel_by_group.get(&group)?;
         self.channels[position].is_in_map().then_some(position)
     }
 

@@ -3,7 +3,7 @@
 use sunstar_base::{ConnectionId, PeerCore, Time};
 
 use super::{BadFrame, Core};
-use crate::core::link::{IDLE_TIMEOUT, Phase, Purpose};
+use crate::core::link::{IDLE_TIMEOUT, LinkPhase, Purpose};
 use crate::core::map_fetch::MapFetch;
 
 impl Core {
@@ -83,7 +83,7 @@ impl Core {
             self.shared.schedule_wakeup(time);
         }
         for (connection, phase, purpose) in late {
-            if phase != Phase::Ready || purpose == Purpose::MapFetch {
+            if phase != LinkPhase::Ready || purpose == Purpose::MapFetch {
                 self.abort_link(connection);
             } else if self.channels.iter().any(|channel| channel.awaits_reply_on(connection)) {
                 self.reset_idle_timer(connection);

@@ -28,7 +28,7 @@ impl Core {
             self.map_fetch.on_newer_epoch();
         }
         self.install_map(view);
-        self.shared.unrouted.append(&mut self.awaiting_map);
+        self.shared.unrouted_commands.append(&mut self.awaiting_map);
         self.unmapped_slots.clear();
         self.map_fetch.on_fetched(connection, &mut self.shared);
         Ok(())
@@ -39,7 +39,7 @@ impl Core {
         self.shared.record_map_rtt(connection);
         let is_fetching = !self.transfers.active.is_empty();
         for group in &view.groups {
-            let position = self.by_group.get(&group.group).copied();
+            let position = self.channel_by_group.get(&group.group).copied();
             if let Some(position) = position.filter(|&it| self.channels[it].has_lanes()) {
                 // Servers of an earlier release leave `other_leaders` empty while they know only one leader.
                 let (first, others) = ([group.leader], &group.other_leaders[..]);
@@ -71,16 +71,16 @@ impl Core {
             routing.addresses.insert(node.node, node.client_address.clone());
             self.shared.record_core_count(node.node, node.smp);
         }
-        for &position in self.by_group.values() {
+        for &position in self.channel_by_group.values() {
             self.channels[position].mark_removed();
         }
         for group in &view.groups {
-            let position = self.channel_for(group.group);
+            let position = self.ensure_channel(group.group);
             let leaders = (group.leader, &group.other_leaders[..]);
             self.channels[position].apply_map(&group.members, leaders, &mut self.shared);
         }
         for run in &view.slots {
-            let channel = self.by_group[&run.group];
+            let channel = self.channel_by_group[&run.group];
             routing.ranges.push(SlotRoute { first_slot: run.first, last_slot: run.last, channel });
         }
         self.shared.routing = Some(routing);
@@ -90,9 +90,8 @@ impl Core {
         }
     }
 
-    /// Returns the index of the group's channel, creating the channel if necessary.
-    fn channel_for(&mut self, group: GroupId) -> usize {
-        if let Some(&position) = self.by_group.get(&group) {
+    fn ensure_channel(&mut self, group: GroupId) -> usize {
+        if let Some(&position) = self.channel_by_group.get(&group) {
             return position;
         }
         let position = self.vacant_channels.pop().unwrap_or(self.channels.len());
@@ -102,7 +101,7 @@ impl Core {
         } else {
             self.channels.push(channel);
         }
-        self.by_group.insert(group, position);
+        self.channel_by_group.insert(group, position);
         position
     }
 
@@ -111,7 +110,7 @@ impl Core {
         self.channels[position].release_all_links(&mut self.shared);
         let group =
             std::mem::replace(&mut self.channels[position], Channel::placeholder(position)).group;
-        assert_eq!(self.by_group.remove(&group), Some(position), "the channel of {group}");
+        assert_eq!(self.channel_by_group.remove(&group), Some(position), "the channel of {group}");
         self.vacant_channels.push(position);
     }
 }

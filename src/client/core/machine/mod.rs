@@ -18,7 +18,7 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::sources::Name;
 use sunstar_base::{ClusterId, ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
 use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
-use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scanned, scan};
 use sunstar_wire::handshake::{ClientHelloReply, is_permanent_refusal};
 use sunstar_wire::map::parse_map_reply;
 
@@ -26,7 +26,7 @@ use super::action::Action;
 use super::channel::Channel;
 use super::detours::SlotRedirects;
 use super::fields::{Fields, Tail, check_batch};
-use super::link::{Phase, Purpose};
+use super::link::{LinkPhase, Purpose};
 use super::map_fetch::MapFetch;
 use super::queued::LockWaiters;
 use super::shared::{Counters, Shared};
@@ -49,8 +49,7 @@ pub struct Core {
     channels: Vec<Channel>,
     /// Unused indexes in `channels`, available for new groups.
     vacant_channels: Vec<usize>,
-    /// A group's position in `channels`.
-    by_group: VecMap<GroupId, usize>,
+    channel_by_group: VecMap<GroupId, usize>,
     /// The channels that may have something to send. `Channel::is_dirty` prevents duplicates.
     dirty_channels: Vec<usize>,
     map_fetch: MapFetch,
@@ -63,11 +62,9 @@ pub struct Core {
     awaiting_map: Vec<Unrouted>,
     /// With `Options::in_order`, the slots in `awaiting_map`. New commands for them also wait, to preserve order.
     unmapped_slots: BTreeSet<Slot>,
-    /// The chunked transfers of long commands and replies.
     transfers: Transfers,
-    /// The most recently assigned `Caller::submit_order`.
     last_submit_order: u64,
-    /// The most recently assigned `Caller::stream`, and whether new commands share it.
+    /// The most recently assigned `Caller::order_stream`, and whether new commands share it.
     last_order_stream: u64,
     shares_order_stream: bool,
     /// Whether each new command must be sent directly after the previous one, in the same frame.
@@ -100,7 +97,7 @@ impl Core {
             connect_refusals: None,
             channels: Vec::new(),
             vacant_channels: Vec::new(),
-            by_group: VecMap::new(),
+            channel_by_group: VecMap::new(),
             dirty_channels: Vec::new(),
             map_fetch,
             redirects: SlotRedirects::default(),
@@ -126,7 +123,7 @@ impl Core {
         command: Command<'_>,
     ) -> Result<(), CommandError> {
         let mut delta = [0; 8];
-        let fields = command.fields(&mut delta);
+        let fields = command.to_wire(&mut delta);
         fields.check_limits()?;
         self.submit_checked(now, ticket, &[fields]);
         Ok(())
@@ -147,8 +144,8 @@ impl Core {
         slot: Option<Slot>,
     ) -> Result<(), CommandError> {
         let (mut delta, string_max) = ([0; 8], self.transfers.string_bytes_max);
-        let fields =
-            Fields { suffix: tail, ..command.fields(&mut delta) }.with_limit(string_max.as_ref());
+        let fields = Fields { suffix: tail, ..command.to_wire(&mut delta) }
+            .with_max_len(string_max.as_ref());
         fields.check_limits()?;
         self.shared.advance_clock(now);
         if self.closing {
@@ -173,7 +170,7 @@ impl Core {
     /// not be [long](Self::is_long) even with its sources included.
     #[doc(hidden)]
     pub fn lend_source(&mut self, ticket: u64, name: &Name, source: &Arc<[u8]>) {
-        self.shared.scripts.keep(ticket, name, || source.clone());
+        self.shared.scripts.retain(ticket, name, || source.clone());
     }
 
     /// Submits an atomic batch on keys of one slot. Its completions have consecutive tickets from `ticket` on.
@@ -191,13 +188,12 @@ impl Core {
     ) -> Result<(), CommandError> {
         let mut deltas = vec![[0; 8]; commands.len()];
         let commands = commands.iter().zip(&mut deltas);
-        let commands: Vec<_> = commands.map(|(command, delta)| command.fields(delta)).collect();
+        let commands: Vec<_> = commands.map(|(command, delta)| command.to_wire(delta)).collect();
         check_batch(&commands)?;
         self.submit_checked(now, ticket, &commands);
         Ok(())
     }
 
-    /// Submits an already validated command or atomic batch.
     pub(crate) fn submit_checked(&mut self, now: Time, ticket: u64, commands: &[Fields<'_>]) {
         self.shared.advance_clock(now);
         let caller = self.new_caller(ticket);
@@ -345,7 +341,7 @@ impl Core {
         self.expire_unrouted();
         self.expire_lock_waiters();
         for position in 0..self.channels.len() {
-            self.channels[position].expire(&mut self.shared);
+            self.channels[position].handle_timeouts(&mut self.shared);
             self.mark_dirty(position);
         }
         self.abort_silent_links();
@@ -360,7 +356,7 @@ impl Core {
         let is_idle = self.shared.actions.is_empty()
             && self.shared.completions.step_outcomes.is_empty()
             && self.dirty_channels.is_empty()
-            && self.shared.unrouted.is_empty()
+            && self.shared.unrouted_commands.is_empty()
             && !self.shared.map_stale
             && !self.redirects.has_paused_commands();
         if is_idle { None } else { self.next_action() }
@@ -403,7 +399,7 @@ impl Core {
     /// If `count` exceeds the length of `unsent`.
     pub fn handle_sent(&mut self, connection: ConnectionId, count: usize) {
         if let Some(link) = self.shared.links.get_mut(&connection) {
-            link.consume(count);
+            link.consume_output(count);
         }
     }
 
@@ -411,7 +407,7 @@ impl Core {
     #[doc(hidden)]
     pub fn take_unsent(&mut self, connection: ConnectionId) -> Vec<u8> {
         let Some(link) = self.shared.links.get_mut(&connection) else { return Vec::new() };
-        link.output.drain(..std::mem::take(&mut link.sent));
+        link.output.drain(..std::mem::take(&mut link.written));
         std::mem::take(&mut link.output)
     }
 
@@ -441,7 +437,7 @@ impl Core {
             ticket,
             deadline,
             submit_order: self.last_submit_order,
-            stream: self.last_order_stream,
+            order_stream: self.last_order_stream,
             follows_previous: false,
             is_redis_command: false,
         }
@@ -481,8 +477,8 @@ impl Core {
         let mut taken = 0;
         loop {
             match scan(&input[taken..], CLIENT_FRAME_BODY_MAX) {
-                Ok(Scan::Incomplete { .. }) => return Ok(taken),
-                Ok(Scan::Frame(frame)) => {
+                Ok(Scanned::Incomplete { .. }) => return Ok(taken),
+                Ok(Scanned::Frame(frame)) => {
                     taken += frame.bytes.len();
                     self.handle_frame(connection, &frame)?;
                 }
@@ -502,7 +498,7 @@ impl Core {
         // An earlier frame in the same read may have closed the connection.
         let Some(link) = self.shared.links.get(&connection) else { return Ok(()) };
         match (link.phase, link.purpose) {
-            (Phase::Handshaking, _) => {
+            (LinkPhase::Handshaking, _) => {
                 let hello = ClientHelloReply::parse(frame).map_err(|_| BadFrame)?;
                 if let Some(reason) = hello.refusal.as_deref().filter(|it| is_permanent_refusal(it))
                 {
@@ -519,14 +515,14 @@ impl Core {
                     hello.smp,
                 )
             }
-            (Phase::Ready, Purpose::MapFetch) if frame.kind == FrameKind::MapReply => {
+            (LinkPhase::Ready, Purpose::MapFetch) if frame.kind == FrameKind::MapReply => {
                 self.on_map(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1)
             }
-            (Phase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::MapReply => {
+            (LinkPhase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::MapReply => {
                 self.on_leaders(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1);
                 Ok(())
             }
-            (Phase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::Reply => {
+            (LinkPhase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::Reply => {
                 let reply = parse_reply(frame).map_err(|_| BadFrame)?;
                 let result = self.on_reply(connection, &reply);
                 self.shared.completions.attach_values(|| reply.values().to_vec());
@@ -555,15 +551,17 @@ impl Core {
             for (row, value) in reply.answers() {
                 match self.waiters.find_by_token(row.number) {
                     Some(place) => self.wake_lock_waiters(place),
-                    None => {
-                        self.shared.blocked.serve(row.number, value, &mut self.shared.completions)
-                    }
+                    None => self.shared.blocked.complete_served(
+                        row.number,
+                        value,
+                        &mut self.shared.completions,
+                    ),
                 }
             }
             return Ok(());
         }
         // A group without a channel has no outstanding commands, so this reply is stale.
-        let Some(&position) = self.by_group.get(&reply.head.group) else { return Ok(()) };
+        let Some(&position) = self.channel_by_group.get(&reply.head.group) else { return Ok(()) };
         let channel = &mut self.channels[position];
         if reply.head.request == 0 {
             channel.on_busy(connection, &self.shared);

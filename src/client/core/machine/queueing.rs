@@ -7,13 +7,13 @@
 //! ```
 
 use sunstar_base::{Micros, Slot};
-use sunstar_txn::locks::{FREE, OVERDUE_PREFIX, Verb, WAITING_PREFIX};
+use sunstar_txn::locks::{FREE, LockOp, OVERDUE_PREFIX, WAITING_PREFIX};
 
 use super::Core;
 use crate::api::collections::renewal_delay;
 use crate::api::{Outcome, Rejection};
-use crate::core::completions::{IGNORED_TICKET, Step};
-use crate::core::queued::{GrantedEntry, Waiter};
+use crate::core::completions::{IGNORED_TICKET, Internal};
+use crate::core::queued::{GrantedEntry, LockWaiter};
 use crate::core::shared::Misrouted;
 use crate::core::stray::Unrouted;
 
@@ -29,7 +29,7 @@ impl Core {
 
     /// Adds a command that hit a lock to the matching lock queue entry, creating the entry if necessary.
     pub(super) fn wait_for_lock(&mut self, command: Unrouted, wanted: Vec<u8>) {
-        let (stream, wanted) = (command.caller.stream, (command.slot(), wanted));
+        let (stream, wanted) = (command.caller.order_stream, (command.slot(), wanted));
         let known = self
             .waiters
             .find_by_stream(stream, wanted.0)
@@ -49,12 +49,14 @@ impl Core {
     fn send_queue_request(&mut self, id: u64) {
         let place = self.waiters.entries.get_mut(&id).expect("it is open");
         place.renew_at = None;
-        let (slot, call) = (place.slot, Verb::Queue.call(&[&place.id, &place.lock]));
+        let (slot, call) = (place.slot, LockOp::Enqueue.encode(&[&place.id, &place.lock]));
         self.send_step(id, slot, false, &call);
     }
 
-    /// Handles the reply to a `QUEUE` request.
-    pub(super) fn on_queue_reply(&mut self, Step { ticket: id, outcome, value, .. }: &Step) {
+    pub(super) fn on_queue_reply(
+        &mut self,
+        Internal { ticket: id, outcome, value, .. }: &Internal,
+    ) {
         match outcome {
             _ if value == FREE => self.wake_lock_waiters(*id),
             Outcome::Applied(applied) if value.starts_with(WAITING_PREFIX) => {
@@ -80,7 +82,7 @@ impl Core {
 
     pub(super) fn wake_lock_waiters(&mut self, id: u64) {
         self.extend_deadlines(id);
-        let Waiter { id: name, slot, mut commands, .. } = self.waiters.remove_entry(id);
+        let LockWaiter { id: name, slot, mut commands, .. } = self.waiters.remove_entry(id);
         let last_call = self.shared.now + self.retry_margin();
         let late: Vec<_> = commands.extract_if(.., |it| it.caller.deadline <= last_call).collect();
         self.reject_all(&late, Rejection::SlotMoving);
@@ -92,14 +94,14 @@ impl Core {
             }),
             None => self.leave_queue(name, slot),
         }
-        self.shared.unrouted.extend(commands);
+        self.shared.unrouted_commands.extend(commands);
     }
 
     /// Falls back to retrying with back-off when the group cannot queue the commands, as when its disks are full.
     fn fall_back_to_polling(&mut self, id: u64) {
-        let Waiter { slot, commands, .. } = self.waiters.remove_entry(id);
+        let LockWaiter { slot, commands, .. } = self.waiters.remove_entry(id);
         let Some(source) = self.channel_of(slot) else {
-            return self.shared.unrouted.extend(commands);
+            return self.shared.unrouted_commands.extend(commands);
         };
         let target = self.channels[source].group;
         let refused = |command| Misrouted { command, source, target, lock: Vec::new() };
@@ -112,7 +114,7 @@ impl Core {
         for place in std::mem::take(&mut self.waiters.granted_entries) {
             if self
                 .channel_of(place.slot)
-                .is_some_and(|it| self.channels[it].contains(place.ticket))
+                .is_some_and(|it| self.channels[it].has_command(place.ticket))
             {
                 self.waiters.granted_entries.push(place);
             } else {
@@ -122,7 +124,7 @@ impl Core {
     }
 
     fn leave_queue(&mut self, name: [u8; 8], slot: Slot) {
-        self.send_step(IGNORED_TICKET, slot, false, &Verb::LeaveQueue.call(&[&name]));
+        self.send_step(IGNORED_TICKET, slot, false, &LockOp::LeaveQueue.encode(&[&name]));
     }
 
     /// Rejects commands that timed out in a lock queue, and renews the remaining queue entries.
@@ -130,7 +132,7 @@ impl Core {
         let late = self.waiters.take_expired(self.shared.now);
         self.reject_all(&late, Rejection::SlotMoving);
         for id in self.waiters.entries.keys().copied().collect::<Vec<_>>() {
-            let Waiter { commands, renew_at, .. } = &self.waiters.entries[&id];
+            let LockWaiter { commands, renew_at, .. } = &self.waiters.entries[&id];
             let Some(deadline) = commands.iter().map(|it| it.caller.deadline).min() else {
                 self.wake_lock_waiters(id);
                 continue;

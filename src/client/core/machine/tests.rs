@@ -29,12 +29,11 @@ enum Event {
 #[derive(Clone, Copy, Default)]
 struct NetFaults {
     /// The connection breaks before the bytes arrive.
-    lost: u32,
+    request_lost: u32,
     /// The connection breaks before the reply arrives.
     reply_lost: u32,
     /// The connection silently drops all further data, without closing.
     blackholed: u32,
-    /// Connections are refused.
     refused: u32,
     /// The number of replies delivered before the next one is lost with its connection. Zero disables this.
     reply_lost_after: u64,
@@ -59,9 +58,7 @@ struct World {
     /// The latest arrival time per connection and direction, which keeps each stream in order.
     last_arrival_times: BTreeMap<(ConnectionId, bool), Time>,
     blackholed: BTreeSet<ConnectionId>,
-    /// The extra network delay for each address.
     address_delays: BTreeMap<String, Micros>,
-    /// The extra network delay for each connection.
     link_delays: BTreeMap<ConnectionId, Micros>,
     replies_since_loss: u64,
     outcomes: BTreeMap<u64, Saved>,
@@ -170,7 +167,7 @@ impl World {
         let taken = if self.random.u8(0..4) == 0 { bytes.len().div_ceil(2) } else { bytes.len() };
         self.core.handle_sent(connection, taken);
         for part in [&bytes[..taken], &bytes[taken..]] {
-            if self.roll_percent(self.network_faults.lost) {
+            if self.roll_percent(self.network_faults.request_lost) {
                 return self.schedule(connection, true, Event::Closed(connection));
             }
             if self.roll_percent(self.network_faults.blackholed) {
@@ -256,8 +253,7 @@ impl World {
         panic!("{} outcomes of {count} after a million events", self.outcomes.len());
     }
 
-    /// Delivers all data that is in flight to the servers.
-    fn drain(&mut self) {
+    fn deliver_to_servers(&mut self) {
         while let Some((_, event)) = self.queue.pop_first() {
             if matches!(event, Event::ToServer(..)) {
                 self.deliver(event);
@@ -265,7 +261,7 @@ impl World {
         }
     }
 
-    fn applied(&self, ticket: u64) -> (Effect, i64, &[u8]) {
+    fn result(&self, ticket: u64) -> (Effect, i64, &[u8]) {
         match &self.outcomes[&ticket] {
             Saved::Applied { effect, number, value, .. } => (*effect, *number, value),
             other => panic!("{other:?}"),
@@ -289,9 +285,9 @@ fn get_returns_the_value_of_a_put() {
     }
     world.run_until(101);
     for number in 0..50 {
-        assert_eq!(world.applied(100 + number), (Effect::Done, 0, &b"value"[..]));
+        assert_eq!(world.result(100 + number), (Effect::Done, 0, &b"value"[..]));
     }
-    assert_eq!(world.applied(150), (Effect::NotFound, 0, &b""[..]));
+    assert_eq!(world.result(150), (Effect::NotFound, 0, &b""[..]));
 }
 
 #[test]
@@ -344,7 +340,7 @@ fn a_lost_reply_does_not_double_the_command() {
         world.submit(ticket, Command::Append { key: b"k", value: b"b" });
         world.run_until(ticket + 1);
         let expected = i64::try_from(ticket).expect("small") + 1;
-        assert_eq!(world.applied(ticket), (Effect::Done, expected, &b""[..]));
+        assert_eq!(world.result(ticket), (Effect::Done, expected, &b""[..]));
     }
     assert!(world.cluster.repetitions > 0, "the test lost no reply");
 }
@@ -377,7 +373,7 @@ fn a_group_that_left_its_nodes_is_found() {
         }
         world.run_until(51);
         for number in 1..=50 {
-            assert_eq!(world.applied(number), (Effect::Done, 1, &b""[..]));
+            assert_eq!(world.result(number), (Effect::Done, 1, &b""[..]));
         }
     }
 }
@@ -497,7 +493,7 @@ fn chaos_cluster_faults() -> Faults {
 }
 
 fn chaos_network_faults() -> NetFaults {
-    NetFaults { lost: 4, reply_lost: 4, blackholed: 1, refused: 10, ..NetFaults::default() }
+    NetFaults { request_lost: 4, reply_lost: 4, blackholed: 1, refused: 10, ..NetFaults::default() }
 }
 
 /// Runs appends under random faults. Each node leads one group, or for even seeds several on two cores.
@@ -521,7 +517,7 @@ fn run_chaos(seed: u64) -> World {
         world.run_until(world.outcomes.len() as u64 + 10);
     }
     world.run_until(20 * 21);
-    world.drain();
+    world.deliver_to_servers();
     check_outcomes(&world, &appends);
     for round in 0..20 {
         let read = &world.outcomes[&(round * 100 + 50)];

@@ -20,24 +20,23 @@ use sunstar_wire::client::RequestBuilder;
 
 use super::Core;
 use crate::api::{Command, CommandError, Doubt, Evidence, Outcome, Rejection};
-use crate::core::completions::{IGNORED_TICKET, Step};
+use crate::core::completions::{IGNORED_TICKET, Internal};
 use crate::core::fields::Fields;
 use crate::core::long::{CallReply, CommandKind, LongCall, UNCHUNKED_MAX, error_to_rejection};
 use crate::core::stray::{Caller, Unrouted};
 use crate::core::transfer::{
-    CHUNK_BYTES_MAX, Phase, ReplyMetadata, Transfer, Transfers, reply_length,
+    CHUNK_BYTES_MAX, ReplyMetadata, Transfer, TransferPhase, Transfers, reply_length,
 };
 
 /// How long a read waits before it is tried again.
 const READ_BACKOFF: Backoff = Backoff::from_millis(50, 400);
 
-/// How a transfer ends.
-enum End {
+enum Done {
     Replied(CallReply),
     Failed(Outcome<'static>, Evidence),
 }
 
-impl End {
+impl Done {
     fn rejected(rejection: Rejection) -> Self {
         Self::Failed(Outcome::Rejected(rejection), Evidence::default())
     }
@@ -194,7 +193,8 @@ impl Core {
         (call, kind): (LongCall, CommandKind),
     ) -> (u64, Transfer) {
         self.transfers.last_ticket += 1;
-        let (is_logged, phase, later_writes) = (!call.reads, Phase::Running(None), Vec::new());
+        let (is_logged, phase, later_writes) =
+            (!call.reads, TransferPhase::Running(None), Vec::new());
         let deadline = self.shared.now + self.shared.options.operation_timeout;
         let transfer =
             Transfer { ticket, serial, kind, call, is_logged, phase, deadline, later_writes };
@@ -204,10 +204,10 @@ impl Core {
     fn send_first_step(&mut self, id: u64, transfer: &mut Transfer) {
         let call = &transfer.call;
         if self.is_long(call.len()) {
-            (transfer.phase, transfer.is_logged) = (Phase::Opening, true);
+            (transfer.phase, transfer.is_logged) = (TransferPhase::Opening, true);
             self.send_staging_call(id, call.slot, Stage::Open(call.body.len() as u64));
         } else {
-            transfer.phase = Phase::Running(None);
+            transfer.phase = TransferPhase::Running(None);
             self.send_step(id, call.slot, call.reads, &call.to_vec());
         }
     }
@@ -224,10 +224,13 @@ impl Core {
         let (caller, mut number) = (self.new_caller(ticket), [0; 8]);
         let (command, string_max) =
             (Command::CallSlot { slot, call, reads }, self.transfers.string_bytes_max);
-        self.route_new(slot, &command.fields(&mut number).with_limit(string_max.as_ref()), caller);
+        self.route_new(
+            slot,
+            &command.to_wire(&mut number).with_max_len(string_max.as_ref()),
+            caller,
+        );
     }
 
-    /// Advances the transfers whose current step has completed.
     #[inline]
     pub(super) fn advance_transfers(&mut self) {
         while let Some(step) = self.shared.completions.step_outcomes.pop() {
@@ -236,7 +239,7 @@ impl Core {
     }
 
     #[cold]
-    fn on_step_outcome(&mut self, mut step: Step) {
+    fn on_step_outcome(&mut self, mut step: Internal) {
         if self.waiters.entries.contains_key(&step.ticket) {
             return self.on_queue_reply(&step);
         }
@@ -262,23 +265,28 @@ impl Core {
     }
 
     /// Sends a transfer's next step, or returns its result if it has finished.
-    fn advance_transfer(&mut self, id: u64, transfer: &mut Transfer, step: Step) -> Option<End> {
+    fn advance_transfer(
+        &mut self,
+        id: u64,
+        transfer: &mut Transfer,
+        step: Internal,
+    ) -> Option<Done> {
         let slot = transfer.call.slot;
-        match std::mem::replace(&mut transfer.phase, Phase::Opening) {
-            Phase::Opening => match (step.outcome, Handle::read(&step.value)) {
-                (_, Some(Handle { token, .. })) => self.put_chunk(id, transfer, token, 0),
+        match std::mem::replace(&mut transfer.phase, TransferPhase::Opening) {
+            TransferPhase::Opening => match (step.outcome, Handle::read(&step.value)) {
+                (_, Some(Handle { token, .. })) => self.upload_chunk(id, transfer, token, 0),
                 (outcome, None) => {
-                    return Some(End::rejected(step_rejection(outcome, &step.value)));
+                    return Some(Done::rejected(step_rejection(outcome, &step.value)));
                 }
             },
-            Phase::Uploading(token, staged) if step.value.starts_with(b"+") => {
-                self.put_chunk(id, transfer, token, staged);
+            TransferPhase::Uploading(token, staged) if step.value.starts_with(b"+") => {
+                self.upload_chunk(id, transfer, token, staged);
             }
-            Phase::Uploading(token, _) => {
+            TransferPhase::Uploading(token, _) => {
                 self.send_staging_call(IGNORED_TICKET, slot, Stage::Drop(&token));
-                return Some(End::rejected(step_rejection(step.outcome, &step.value)));
+                return Some(Done::rejected(step_rejection(step.outcome, &step.value)));
             }
-            Phase::Running(token) => {
+            TransferPhase::Running(token) => {
                 // A failed call's chunks are still stored, so drop them. If the outcome is unknown, let them expire
                 // instead.
                 let has_failed =
@@ -288,10 +296,10 @@ impl Core {
                 }
                 return self.on_call_reply(id, transfer, step);
             }
-            Phase::Fetching(handle, result, bytes) => {
+            TransferPhase::Fetching(handle, result, bytes) => {
                 return self.on_chunk(id, transfer, handle, result, bytes, &step);
             }
-            phase @ (Phase::Queued(..) | Phase::BackingOff(_)) => {
+            phase @ (TransferPhase::Queued(..) | TransferPhase::BackingOff(_)) => {
                 unreachable!("no step is in flight in {phase:?}")
             }
         }
@@ -299,46 +307,46 @@ impl Core {
     }
 
     /// Uploads the chunk at offset `staged`, or runs the call if the upload is complete.
-    fn put_chunk(&mut self, id: u64, transfer: &mut Transfer, token: Token, staged: usize) {
+    fn upload_chunk(&mut self, id: u64, transfer: &mut Transfer, token: Token, staged: usize) {
         let call = &mut transfer.call;
         let rest = &call.body()[staged..];
         if rest.is_empty() {
             let envelope = Envelope { before: &call.before, after: &call.after, grants: &[] };
             self.send_staging_call(id, call.slot, Stage::Run(&token, envelope));
-            transfer.phase = Phase::Running(Some(token));
+            transfer.phase = TransferPhase::Running(Some(token));
             if !call.reads {
                 (call.buffer, call.body) = (Vec::new(), 0..0);
             }
         } else {
             let piece = &rest[..rest.len().min(self.transfers.chunk_size(call.body.len()))];
             self.send_staging_call(id, call.slot, Stage::Put(&token, staged as u64, piece));
-            transfer.phase = Phase::Uploading(token, staged + piece.len());
+            transfer.phase = TransferPhase::Uploading(token, staged + piece.len());
         }
     }
 
-    fn on_call_reply(&mut self, id: u64, transfer: &mut Transfer, step: Step) -> Option<End> {
-        let Step { outcome, evidence, value: bytes, .. } = step;
+    fn on_call_reply(&mut self, id: u64, transfer: &mut Transfer, step: Internal) -> Option<Done> {
+        let Internal { outcome, evidence, value: bytes, .. } = step;
         let number = match outcome {
             Outcome::Applied(applied) => applied.number,
             Outcome::Unknown(_) if transfer.call.reads => {
-                return Some(End::rejected(Rejection::TimedOut));
+                return Some(Done::rejected(Rejection::TimedOut));
             }
-            failure => return Some(End::Failed(failure, evidence)),
+            failure => return Some(Done::Failed(failure, evidence)),
         };
         if bytes == GONE {
-            return Some(End::rejected(Rejection::TimedOut));
+            return Some(Done::rejected(Rejection::TimedOut));
         }
         if bytes == CROWDED {
             return self.retry_read(transfer, Rejection::Overloaded);
         }
         let Some(handle) = Handle::read(&bytes) else {
-            return Some(End::Replied(CallReply { bytes, number, evidence, is_chunked: false }));
+            return Some(Done::Replied(CallReply { bytes, number, evidence, is_chunked: false }));
         };
         if transfer.call.reads && handle.length > self.transfers.fetch_budget_max as u64 {
             self.release_reply(transfer, handle);
-            return Some(End::rejected(Rejection::MemoryFull));
+            return Some(Done::rejected(Rejection::MemoryFull));
         }
-        transfer.phase = Phase::Queued(handle, (number, evidence));
+        transfer.phase = TransferPhase::Queued(handle, (number, evidence));
         transfer.deadline = self.shared.now + self.shared.options.operation_timeout;
         self.transfers.fetch_queue.insert((transfer.serial, id));
         None
@@ -363,14 +371,14 @@ impl Core {
                 return self.shared.schedule_wakeup(now + READ_BACKOFF.first);
             }
             let mut transfer = self.transfers.take_queued(id);
-            let Phase::Queued(handle, result) = transfer.phase else {
+            let TransferPhase::Queued(handle, result) = transfer.phase else {
                 unreachable!("it is queued")
             };
             let mut bytes = Vec::new();
             // A write has already executed, so its reply is fetched even if it exceeds the budget.
             if total > fetch_budget && !is_write || bytes.try_reserve_exact(length).is_err() {
                 self.release_reply(&transfer, handle);
-                let end = no_reply(&transfer, Rejection::MemoryFull, result);
+                let end = lost_reply(&transfer, Rejection::MemoryFull, result);
                 self.finish_transfer(transfer, end);
                 continue;
             }
@@ -392,7 +400,7 @@ impl Core {
         let piece = self.transfers.chunk_size(reply_length(handle));
         let get = Stage::Get(&handle.token, bytes.len() as u64, piece as u64);
         self.send_staging_call(id, transfer.call.slot, get);
-        transfer.phase = Phase::Fetching(handle, result, bytes);
+        transfer.phase = TransferPhase::Fetching(handle, result, bytes);
     }
 
     fn on_chunk(
@@ -402,8 +410,8 @@ impl Core {
         handle: Handle,
         result: ReplyMetadata,
         mut bytes: Vec<u8>,
-        step: &Step,
-    ) -> Option<End> {
+        step: &Internal,
+    ) -> Option<Done> {
         let length = reply_length(handle);
         if let [RAW, piece @ ..] = &step.value[..]
             && (1..=length - bytes.len()).contains(&piece.len())
@@ -426,12 +434,12 @@ impl Core {
             }
             self.transfers.queue_deadline = transfer.deadline;
             let (number, evidence) = result;
-            Some(End::Replied(CallReply { bytes, number, evidence, is_chunked: true }))
+            Some(Done::Replied(CallReply { bytes, number, evidence, is_chunked: true }))
         } else if transfer.call.reads && step.value == GONE {
             // The channel has switched away from the replica that stored the reply, so repeat the read.
             self.retry_read(transfer, Rejection::TimedOut)
         } else {
-            Some(no_reply(transfer, step_rejection(step.outcome, &step.value), result))
+            Some(lost_reply(transfer, step_rejection(step.outcome, &step.value), result))
         }
     }
 
@@ -442,20 +450,20 @@ impl Core {
         self.send_staging_call(IGNORED_TICKET, transfer.call.slot, stage);
     }
 
-    fn retry_read(&mut self, transfer: &mut Transfer, rejection: Rejection) -> Option<End> {
+    fn retry_read(&mut self, transfer: &mut Transfer, rejection: Rejection) -> Option<Done> {
         let progressed_at = transfer.deadline - self.shared.options.operation_timeout;
         let resume_at =
             self.shared.now + READ_BACKOFF.after_failing(self.shared.now.since(progressed_at));
-        transfer.phase = Phase::BackingOff(resume_at);
+        transfer.phase = TransferPhase::BackingOff(resume_at);
         self.shared.schedule_wakeup(resume_at);
-        (resume_at >= transfer.deadline).then(|| End::rejected(rejection))
+        (resume_at >= transfer.deadline).then(|| Done::rejected(rejection))
     }
 
-    fn finish_transfer(&mut self, transfer: Transfer, end: End) {
+    fn finish_transfer(&mut self, transfer: Transfer, end: Done) {
         let Transfer { ticket, kind, later_writes, .. } = transfer;
         match end {
-            End::Replied(replied) => kind.complete(ticket, replied, &mut self.shared.completions),
-            End::Failed(outcome, evidence) => {
+            Done::Replied(replied) => kind.complete(ticket, replied, &mut self.shared.completions),
+            Done::Failed(outcome, evidence) => {
                 kind.fail(ticket, outcome, evidence, &mut self.shared.completions);
             }
         }
@@ -469,7 +477,7 @@ impl Core {
     /// Restarts the reads whose back-off has elapsed.
     pub(super) fn resume_transfers(&mut self) {
         let pausing = |(&id, transfer): (&u64, &Transfer)| match transfer.phase {
-            Phase::BackingOff(until) => Some((id, until)),
+            TransferPhase::BackingOff(until) => Some((id, until)),
             _ => None,
         };
         for (id, until) in self.transfers.active.iter().filter_map(pausing).collect::<Vec<_>>() {
@@ -490,15 +498,16 @@ impl Core {
         self.transfers.fetch_queue.clear();
         while let Some((_, transfer)) = self.transfers.active.pop_first() {
             let end = match transfer.phase {
-                Phase::Queued(_, result) => no_reply(&transfer, Rejection::Closed, result),
-                _ => End::rejected(Rejection::Closed),
+                TransferPhase::Queued(_, result) => {
+                    lost_reply(&transfer, Rejection::Closed, result)
+                }
+                _ => Done::rejected(Rejection::Closed),
             };
             self.finish_transfer(transfer, end);
         }
     }
 }
 
-/// Returns the rejection for a failed upload or fetch step.
 fn step_rejection(outcome: Outcome<'_>, reply: &[u8]) -> Rejection {
     match outcome {
         Outcome::Rejected(rejection) => rejection,
@@ -509,9 +518,9 @@ fn step_rejection(outcome: Outcome<'_>, reply: &[u8]) -> Rejection {
 }
 
 /// Returns the result of a call that executed but whose reply could not be fetched.
-fn no_reply(transfer: &Transfer, cause: Rejection, (_, evidence): ReplyMetadata) -> End {
+fn lost_reply(transfer: &Transfer, cause: Rejection, (_, evidence): ReplyMetadata) -> Done {
     if transfer.call.reads {
-        return End::rejected(cause);
+        return Done::rejected(cause);
     }
-    End::Failed(Outcome::Unknown(Doubt::Forgotten), evidence)
+    Done::Failed(Outcome::Unknown(Doubt::Forgotten), evidence)
 }

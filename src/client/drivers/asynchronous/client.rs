@@ -51,7 +51,6 @@ pub struct Driver<R: Runtime> {
     connections: VecMap<ConnectionId, Connection<R::Stream>>,
     /// The pending sleep and its expiry time, which is never later than the core's deadline.
     timer: Option<(Time, LocalFuture<()>)>,
-    /// The buffer for socket reads.
     buffer: Box<[u8]>,
 }
 
@@ -145,7 +144,7 @@ impl<R: Runtime> Client<R> {
         if state.driver_dropped {
             state.deliver_outcomes();
         }
-        wake(state.driver_waker.take());
+        wake_if_some(state.driver_waker.take());
         Execution { shared: Rc::clone(&self.shared), ticket }
     }
 
@@ -159,7 +158,7 @@ impl<R: Runtime> Client<R> {
         if state.driver_dropped {
             state.deliver_outcomes();
         }
-        wake(state.driver_waker.take());
+        wake_if_some(state.driver_waker.take());
         let execution = |ticket| Execution { shared: Rc::clone(&self.shared), ticket };
         Ok(tickets.map(execution).collect())
     }
@@ -203,7 +202,7 @@ impl<R: Runtime> Drop for Client<R> {
     fn drop(&mut self) {
         let mut state = self.shared.state.borrow_mut();
         state.client_count -= 1;
-        wake(state.driver_waker.take());
+        wake_if_some(state.driver_waker.take());
     }
 }
 
@@ -368,7 +367,7 @@ fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let Connection::Open(stream) = connection else { return Ok(learnt) };
     let mut stream = Pin::new(stream);
-    send(id, stream.as_mut(), core, context)?;
+    write_unsent(id, stream.as_mut(), core, context)?;
     while let Poll::Ready(received) = stream.as_mut().poll_read(context, buffer) {
         match received {
             Ok(count) if count > 0 => core.handle_bytes(id, &buffer[..count], now),
@@ -379,7 +378,7 @@ fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(learnt)
 }
 
-fn send<S: AsyncWrite>(
+fn write_unsent<S: AsyncWrite>(
     id: ConnectionId,
     mut stream: Pin<&mut S>,
     core: &mut Core,
@@ -413,7 +412,7 @@ impl State {
     }
 }
 
-fn wake(waker: Option<Waker>) {
+fn wake_if_some(waker: Option<Waker>) {
     if let Some(waker) = waker {
         waker.wake();
     }

@@ -130,7 +130,6 @@ impl AsyncWrite for Pipe {
     }
 }
 
-/// Returns options with a fixed seed, which makes the tests deterministic.
 fn seeded_options() -> Options {
     Options { seed: 1, ..Options::default() }
 }

@@ -24,17 +24,16 @@ use crate::drivers::transport::Transport;
 /// The sockets of one thread's client cores.
 pub struct Sockets {
     epoll: OwnedFd,
-    access: Access,
+    security_config: Access,
     /// The open sockets by epoll token. Tokens are never reused.
     by_token: BTreeMap<u64, Socket>,
     /// The token of each core's connection.
     tokens: BTreeMap<(usize, ConnectionId), u64>,
     next_token: u64,
     /// Addresses that failed to connect. The next attempt tries another address of the same host.
-    unreachable: Unreachable<SocketAddr>,
+    failed_addresses: Unreachable<SocketAddr>,
     /// The unhandled events of the last `wait`, consumed from the back.
     events: Vec<epoll::Event>,
-    /// The buffer for socket reads.
     buffer: Box<[u8]>,
 }
 
@@ -67,7 +66,6 @@ pub struct Readiness {
 
 const READ_BUFFER_BYTES: usize = 256 << 10;
 
-/// The maximum number of events returned by one `epoll` wait.
 const EVENTS_MAX: usize = 256;
 
 impl Sockets {
@@ -85,12 +83,12 @@ impl Sockets {
     /// As [`new`](Self::new).
     pub fn with_access(access: Access) -> io::Result<Self> {
         Ok(Self {
-            access,
+            security_config: access,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
             by_token: BTreeMap::new(),
             tokens: BTreeMap::new(),
             next_token: 1,
-            unreachable: Unreachable::default(),
+            failed_addresses: Unreachable::default(),
             events: Vec::with_capacity(EVENTS_MAX),
             buffer: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
         })
@@ -173,16 +171,16 @@ impl Sockets {
     ) -> io::Result<()> {
         let token = self.next_token;
         self.next_token += 1;
-        let transport = Transport::new(address, &self.access)?;
+        let transport = Transport::new(address, &self.security_config)?;
         let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
-        let address = self.unreachable.choose(&addresses).ok_or(ErrorKind::NotFound)?;
+        let address = self.failed_addresses.choose(&addresses).ok_or(ErrorKind::NotFound)?;
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
         let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
         let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;
         match rustix::net::connect(&socket, &address) {
             Ok(()) | Err(rustix::io::Errno::INPROGRESS) => {}
             Err(error) => {
-                self.unreachable.note(address);
+                self.failed_addresses.note(address);
                 return Err(error.into());
             }
         }
@@ -273,7 +271,7 @@ impl Sockets {
         if let Some(socket) = self.by_token.remove(&token) {
             self.tokens.remove(&(socket.client_index, socket.connection));
             if !socket.established {
-                self.unreachable.note(socket.address);
+                self.failed_addresses.note(socket.address);
             }
             core.handle_closed(socket.connection, now);
         }
@@ -286,7 +284,7 @@ impl Sockets {
             && !socket.established
         {
             // The connection attempt timed out.
-            self.unreachable.note(socket.address);
+            self.failed_addresses.note(socket.address);
         }
     }
 }

@@ -7,7 +7,6 @@ use sunstar_fake_cluster::serve::Served;
 use super::{Client, ConnectError};
 use crate::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
 
-/// Returns options with a fixed seed, which makes the tests repeatable.
 fn seeded_options() -> Options {
     Options { seed: 1, ..Options::default() }
 }

@@ -7,7 +7,7 @@ use sunstar_base::call::call_of;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::driver::{Driver, Request, Status, Waiter};
+use super::driver::{Driver, DriverStatus, Request, Waiter};
 use crate::api::{
     Access, Answer, At, ClientError, Command, Doubt, Multi, MultiAnswer, Options, Rejection, Reply,
     ensure_seed,
@@ -21,7 +21,7 @@ use crate::drivers::operations::operations;
 pub struct Client {
     /// The queue to the driver. Unbounded, so that `execute` never waits; the driver drains it even during outages.
     requests: mpsc::UnboundedSender<Request>,
-    status: watch::Receiver<Status>,
+    status: watch::Receiver<DriverStatus>,
     operation_timeout: sunstar_base::Micros,
     /// The instant that corresponds to `Time(0)` in this client's transactions.
     pub(super) clock_origin: Instant,
@@ -90,7 +90,7 @@ impl Client {
     /// The future fails if the command was rejected or its outcome is unknown.
     pub fn execute(&self, command: Command<'_>) -> Execution {
         let mut number = [0; 8];
-        let fields = command.fields(&mut number);
+        let fields = command.to_wire(&mut number);
         let (waiter, execution) = self.new_execution(fields.is_read());
         match fields.check_limits() {
             Ok(()) => self.send(Request::Single(OwnedWireFields::from_fields(&fields), waiter)),
@@ -111,9 +111,9 @@ impl Client {
     /// If the batch was rejected or its outcome is unknown. A failed comparison is not an error.
     pub async fn multi(&self, batch: &Multi<'_>) -> Result<MultiAnswer, ClientError> {
         let owned =
-            |command: &Command<'_>| OwnedWireFields::from_fields(&command.fields(&mut [0; 8]));
+            |command: &Command<'_>| OwnedWireFields::from_fields(&command.to_wire(&mut [0; 8]));
         let commands: Vec<_> = batch.commands().iter().map(owned).collect();
-        check_batch(&commands.iter().map(OwnedWireFields::fields).collect::<Vec<_>>())?;
+        check_batch(&commands.iter().map(OwnedWireFields::wire_fields).collect::<Vec<_>>())?;
         let (waiters, executions): (_, Vec<_>) =
             commands.iter().map(|_| self.new_execution(false)).unzip();
         self.send(Request::Atomic(commands, waiters));

@@ -28,7 +28,7 @@ pub(super) type Waiter = oneshot::Sender<Result<Answer, ClientError>>;
 
 /// The client status that the driver publishes after each poll.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Status {
+pub(super) struct DriverStatus {
     /// Set once the shard map is known, or the nodes have refused the client.
     pub(super) connect_result: Option<Result<(), String>>,
     pub(super) counters: Counters,
@@ -36,16 +36,15 @@ pub(super) struct Status {
 
 pub(super) struct Driver {
     core: Core,
-    access: Access,
+    security_config: Access,
     requests: mpsc::UnboundedReceiver<Request>,
-    status: watch::Sender<Status>,
+    status: watch::Sender<DriverStatus>,
     /// The outcome sender of each outstanding command, by ticket.
     waiters: Map<u64, Waiter>,
     next_ticket: u64,
     connections: VecMap<ConnectionId, Connection>,
     /// Chooses which of a host's addresses is tried first.
     random: fastrand::Rng,
-    /// The buffer for socket reads.
     buffer: Box<[u8]>,
     /// The instant that corresponds to the core's `Time(0)`.
     clock_origin: Instant,
@@ -73,16 +72,16 @@ impl Driver {
         addresses: &[String],
         options: Options,
         access: &Access,
-    ) -> (mpsc::UnboundedSender<Request>, watch::Receiver<Status>) {
+    ) -> (mpsc::UnboundedSender<Request>, watch::Receiver<DriverStatus>) {
         let (sender, requests) = mpsc::unbounded_channel();
-        let (status, receiver) = watch::channel(Status::default());
+        let (status, receiver) = watch::channel(DriverStatus::default());
         let clock_origin = Instant::now();
         let mut core = Core::new(addresses, options);
         core.set_credentials(access.credentials.clone());
         core.set_cluster(access.cluster);
         let driver = Self {
             core,
-            access: access.clone(),
+            security_config: access.clone(),
             requests,
             status,
             waiters: Map::default(),
@@ -106,10 +105,11 @@ impl Driver {
             match self.requests.poll_recv(context) {
                 Poll::Pending => return false,
                 Poll::Ready(Some(Request::Single(command, waiter))) => {
-                    self.submit(now, &[command.fields()], [waiter]);
+                    self.submit(now, &[command.wire_fields()], [waiter]);
                 }
                 Poll::Ready(Some(Request::Atomic(commands, waiters))) => {
-                    let commands: Vec<_> = commands.iter().map(OwnedWireFields::fields).collect();
+                    let commands: Vec<_> =
+                        commands.iter().map(OwnedWireFields::wire_fields).collect();
                     self.submit(now, &commands, waiters);
                 }
                 Poll::Ready(Some(Request::Close)) => self.close(now),
@@ -144,7 +144,8 @@ impl Driver {
         while let Some(action) = self.core.poll_action() {
             match action {
                 Action::Connect { connection, address } => {
-                    let opening = Connection::open(address, &self.access, self.random.usize(..));
+                    let opening =
+                        Connection::open(address, &self.security_config, self.random.usize(..));
                     self.connections.insert(connection, opening);
                 }
                 // Nothing to do: `poll_connections` always writes each connection's unsent bytes.
@@ -230,7 +231,6 @@ impl Drop for Driver {
     }
 }
 
-/// The maximum number of requests dequeued per poll of the driver.
 const REQUESTS_PER_POLL_MAX: usize = 4_096;
 
 /// The maximum number of bytes read from one connection per poll of the driver.

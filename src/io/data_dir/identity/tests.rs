@@ -2,18 +2,18 @@ use sunstar_base::NodeId;
 
 use super::*;
 
-fn config(data_dir: &Path) -> NodeConfig {
+fn test_config(data_dir: &Path) -> NodeConfig {
     NodeConfig { data_dir: data_dir.join("deep/data"), ..NodeConfig::default() }
 }
 
-fn directory() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")
 }
 
 #[test]
 fn directory_is_formatted_once_and_recognized_on_reopen() {
-    let directory = directory();
-    let config = config(directory.path());
+    let directory = temp_dir();
+    let config = test_config(directory.path());
     let first = DataDir::open(&config).expect("a first start");
     assert!(first.newly_formatted);
     assert!(first.layout().core_dir(1).is_dir());
@@ -27,8 +27,8 @@ fn directory_is_formatted_once_and_recognized_on_reopen() {
 
 #[test]
 fn a_directory_in_use_is_refused() {
-    let directory = directory();
-    let config = config(directory.path());
+    let directory = temp_dir();
+    let config = test_config(directory.path());
     let held = DataDir::open(&config).expect("a first start");
     assert!(matches!(DataDir::open(&config), Err(DataDirError::Locked { .. })));
     assert!(matches!(DataDir::check(&config), Err(DataDirError::Locked { .. })));
@@ -38,8 +38,8 @@ fn a_directory_in_use_is_refused() {
 
 #[test]
 fn foreign_directory_is_rejected_naming_the_mismatch() {
-    let directory = directory();
-    let ours = config(directory.path());
+    let directory = temp_dir();
+    let ours = test_config(directory.path());
     DataDir::open(&ours).expect("a first start");
     let open = |change: &dyn Fn(&mut NodeConfig)| {
         let mut config = ours.clone();
@@ -66,19 +66,19 @@ fn foreign_directory_is_rejected_naming_the_mismatch() {
 
 #[test]
 fn error_explains_how_to_restart_a_joined_node() {
-    let directory = directory();
-    let joined = NodeConfig { initial_groups: 0, ..config(directory.path()) };
+    let directory = temp_dir();
+    let joined = NodeConfig { initial_groups: 0, ..test_config(directory.path()) };
     drop(DataDir::open(&joined).expect("it joins"));
     drop(DataDir::open(&joined).expect("it starts again"));
-    let error = DataDir::open(&config(directory.path())).expect_err("as if it had not");
+    let error = DataDir::open(&test_config(directory.path())).expect_err("as if it had not");
     assert!(matches!(error, DataDirError::NotInitialNode { .. }));
     assert!(error.to_string().contains("--join"), "{error}");
 }
 
 #[test]
 fn an_interrupted_formatting_is_done_again() {
-    let directory = directory();
-    let config = config(directory.path());
+    let directory = temp_dir();
+    let config = test_config(directory.path());
     create_directory(&config.data_dir.join("core-0")).expect("created");
     fs::write(config.data_dir.join("superblock.tmp"), b"half").expect("written");
     assert!(DataDir::open(&config).expect("a first start still").newly_formatted);
@@ -86,11 +86,11 @@ fn an_interrupted_formatting_is_done_again() {
 
 #[test]
 fn log_without_a_superblock_is_an_error_not_a_first_start() {
-    let directory = directory();
-    let config = config(directory.path());
+    let directory = temp_dir();
+    let config = test_config(directory.path());
     DataDir::open(&config).expect("a first start");
     fs::write(config.data_dir.join("core-0/segment-0.log"), b"").expect("written");
-    let superblock = config.data_dir.join(SUPERBLOCK);
+    let superblock = config.data_dir.join(SUPERBLOCK_FILE);
     let whole = fs::read(&superblock).expect("there");
     fs::remove_file(&superblock).expect("there");
     assert!(matches!(DataDir::open(&config), Err(DataDirError::SuperblockMissing { .. })));

@@ -9,7 +9,7 @@ const GROUPS: u32 = 7;
 const UNLOGGED_GROUPS: [GroupId; 2] = [GroupId(GROUPS + 1), GroupId(GROUPS + 2)];
 const SEGMENT_BYTES: u64 = 64 << 10;
 
-fn config(directory: &Path, smp: usize) -> NodeConfig {
+fn test_config(directory: &Path, smp: usize) -> NodeConfig {
     let default = NodeConfig::default();
     NodeConfig {
         data_dir: directory.join("data"),
@@ -53,16 +53,16 @@ fn sample_groups() -> Groups {
 /// A data directory of `smp` cores that hold `groups()`, and a snapshot of each but the last.
 fn populated_dir(smp: usize) -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let config = config(directory.path(), smp);
+    let config = test_config(directory.path(), smp);
     let data_dir = DataDir::open(&config).expect("a first start");
     let layout = data_dir.layout();
-    let mut homes: Vec<_> = (0..config.cores())
+    let mut homes: Vec<_> = (0..config.core_count())
         .map(|core| {
             NewCoreDir::empty(layout.core_dir(core), data_dir.superblock().log_config(CoreId(core)))
         })
         .collect();
     for (group, found) in sample_groups() {
-        let home = &mut homes[usize::from(ShardMap::home_core(group, config.cores()).0)];
+        let home = &mut homes[usize::from(ShardMap::home_core(group, config.core_count()).0)];
         home.groups.insert(group, found);
         if group.0 < GROUPS {
             create_directory(&home.directory).expect("made");
@@ -81,7 +81,7 @@ fn populated_dir(smp: usize) -> tempfile::TempDir {
 /// Reads the groups in `data_dir` and the contents of their newest snapshots.
 fn read_contents(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
     let (mut groups, mut snapshots) = (Groups::new(), BTreeMap::new());
-    for core in (0..data_dir.cores()).map(CoreId) {
+    for core in (0..data_dir.core_count()).map(CoreId) {
         let found = read_core(data_dir, core, &Progress::default()).expect("undamaged");
         groups.extend(found.groups);
         snapshots.extend(
@@ -96,10 +96,10 @@ fn read_contents(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
 
 /// Starts with `smp` cores, and asserts that all data was migrated and no stale files remain.
 fn start_and_verify(directory: &Path, smp: usize) {
-    let config = config(directory, smp);
+    let config = test_config(directory, smp);
     let opened = DataDir::open(&config).expect("ours");
     let data_dir = migrate(&config, opened, &Progress::default()).expect("done");
-    assert_eq!(usize::from(data_dir.cores()), smp);
+    assert_eq!(usize::from(data_dir.core_count()), smp);
     let snapshots = (1..GROUPS).map(|group| (GroupId(group), format!("g{group} 100")));
     assert_eq!(read_contents(&data_dir), (sample_groups(), snapshots.collect()));
 
@@ -139,11 +139,11 @@ fn groups_survive_any_change_of_core_count() {
 #[test]
 fn groups_survive_a_change_of_segment_size() {
     let directory = populated_dir(2);
-    let mut config = config(directory.path(), 2);
+    let mut config = test_config(directory.path(), 2);
     config.segment_bytes *= 2;
     let data_dir = migrate(&config, DataDir::open(&config).expect("ours"), &Progress::default())
         .expect("done");
-    assert_eq!((data_dir.segment_bytes(), data_dir.cores()), (2 * SEGMENT_BYTES, 2));
+    assert_eq!((data_dir.segment_bytes(), data_dir.core_count()), (2 * SEGMENT_BYTES, 2));
     assert_eq!(read_contents(&data_dir).0, sample_groups());
     drop(data_dir);
     start_and_verify(directory.path(), 2);
@@ -151,7 +151,7 @@ fn groups_survive_a_change_of_segment_size() {
 
 /// Simulates a crash after `steps` steps of a migration from two cores to three. Returns whether any steps remained.
 fn migrate_partially(directory: &Path, steps: usize) -> bool {
-    let config = config(directory, 3);
+    let config = test_config(directory, 3);
     let mut data_dir = DataDir::open(&config).expect("ours");
     let rehoming =
         LayoutMigration::plan(&config, &data_dir, &Progress::default()).expect("undamaged");
@@ -177,7 +177,7 @@ fn migrate_partially(directory: &Path, steps: usize) -> bool {
             home.write(&Progress::default()).expect("written");
         }));
     }
-    plan.push(Box::new(|| rehoming.switch(&mut data_dir).expect("switched")));
+    plan.push(Box::new(|| rehoming.switch_superblock(&mut data_dir).expect("switched")));
     plan.push(Box::new(|| renamed(0)));
     plan.push(Box::new(|| renamed(1)));
     plan.push(Box::new(|| {
@@ -209,7 +209,7 @@ fn migration_interrupted_at_any_step_loses_nothing() {
 #[test]
 fn insufficient_disk_space_changes_nothing() {
     let directory = populated_dir(2);
-    let mut large = config(directory.path(), 3);
+    let mut large = test_config(directory.path(), 3);
     large.segment_bytes = 1 << 50;
     let error = migrate(&large, DataDir::open(&large).expect("ours"), &Progress::default())
         .expect_err("no disk is so large");
@@ -231,7 +231,7 @@ fn unreadable_log_is_not_migrated() {
     let directory = populated_dir(2);
     let in_the_header = 20;
     flip_log_bit(directory.path(), in_the_header);
-    let config = config(directory.path(), 3);
+    let config = test_config(directory.path(), 3);
     let error = migrate(&config, DataDir::open(&config).expect("ours"), &Progress::default())
         .expect_err("damaged");
     assert!(error.to_string().starts_with("core c1: the log in"), "{error}");
@@ -246,7 +246,7 @@ fn data_loss_markers_carry_over_to_the_new_log() {
     let kinds = |groups: &Groups| -> Vec<_> {
         groups.iter().map(|(&group, found)| (group, found.loss_kind())).collect()
     };
-    let config = config(directory.path(), 3);
+    let config = test_config(directory.path(), 3);
     let data_dir = DataDir::open(&config).expect("ours");
     let (before, _) = read_contents(&data_dir);
     assert!(before[&GroupId(1)].loss_kind().is_some(), "the first batch of core 1 is damaged");
@@ -265,7 +265,7 @@ fn data_loss_markers_carry_over_to_the_new_log() {
 #[test]
 fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
     let directory = populated_dir(2);
-    let config = config(directory.path(), 3);
+    let config = test_config(directory.path(), 3);
     let damaged = 2 * BLOCK;
     (damaged..damaged + 20).for_each(|position| flip_log_bit(directory.path(), position));
     let data_dir = DataDir::open(&config).expect("ours");
@@ -287,7 +287,7 @@ fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
 fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
     let (moved_away, to_come) = (GroupId(GROUPS + 2), GroupId(GROUPS + 4));
     let directory = populated_dir(2);
-    let mut config = config(directory.path(), 3);
+    let mut config = test_config(directory.path(), 3);
     let (me, other) = (config.node, NodeId(2));
     let mut parts = config.shard_map.to_parts();
     parts.epoch = 5;
@@ -318,7 +318,7 @@ fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
 #[test]
 fn legacy_layout_is_rejected_only_if_it_has_lanes() {
     let directory = populated_dir(2);
-    let config = config(directory.path(), 2);
+    let config = test_config(directory.path(), 2);
     let mut data_dir = DataDir::open(&config).expect("ours");
     let earlier = Superblock { core_mapping: 0, ..data_dir.superblock() };
     data_dir.switch_superblock(earlier).expect("written");
@@ -354,7 +354,8 @@ fn restoring_an_outdated_superblock_deletes_no_data() {
     start_and_verify(directory.path(), 3);
     let new = fs::read(&superblock).expect("there");
     fs::write(&superblock, old).expect("written");
-    let error = DataDir::open(&config(directory.path(), 3)).expect_err("what it names is gone");
+    let error =
+        DataDir::open(&test_config(directory.path(), 3)).expect_err("what it names is gone");
     assert!(matches!(error, DataDirError::CoreMissing { .. }), "{error}");
     fs::write(&superblock, new).expect("written");
     start_and_verify(directory.path(), 3);

@@ -14,19 +14,19 @@ use crate::system::{Features, is_clock_synchronized};
 const DESCRIPTORS_ADVISED: u64 = 10_000;
 const CLOCK_SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
 
-pub(super) fn findings(config: &NodeConfig) -> Vec<Finding> {
+pub(super) fn run_checks(config: &NodeConfig) -> Vec<Finding> {
     let calls = check_syscalls(config.overprovisioned).map(|()| "allowed");
     vec![
-        // `open_files` and `locked_memory` raise the limits as startup does, so they run first.
-        open_files(config.smp),
-        locked_memory(config.io_backend),
-        io_uring(config),
+        // The checks of open files and locked memory raise the limits as startup does, so they run first.
+        check_open_files(config.smp),
+        check_locked_memory(config.io_backend),
+        check_io_uring(config),
         Finding::from_result("system_calls", calls),
-        clock(fs::read_to_string(CLOCK_SOURCE).ok().as_deref(), is_clock_synchronized().ok()),
+        check_clock(fs::read_to_string(CLOCK_SOURCE).ok().as_deref(), is_clock_synchronized().ok()),
     ]
 }
 
-fn open_files(cores: usize) -> Finding {
+fn check_open_files(cores: usize) -> Finding {
     let limit = raise_descriptor_limit(cores);
     Finding::from_result("open_files", limit.as_ref()).warn_if(
         limit.is_ok_and(|limit| limit < DESCRIPTORS_ADVISED),
@@ -34,7 +34,7 @@ fn open_files(cores: usize) -> Finding {
     )
 }
 
-fn locked_memory(backend: IoBackend) -> Finding {
+fn check_locked_memory(backend: IoBackend) -> Finding {
     raise_memlock();
     let found = match memlock_limit() {
         u64::MAX => "unlimited".to_owned(),
@@ -46,7 +46,7 @@ fn locked_memory(backend: IoBackend) -> Finding {
     )
 }
 
-fn io_uring(config: &NodeConfig) -> Finding {
+fn check_io_uring(config: &NodeConfig) -> Finding {
     if config.io_backend == IoBackend::Epoll {
         return Finding::ok("io_uring", "not used: the node runs on epoll, as --io-backend says");
     }
@@ -65,7 +65,7 @@ fn io_uring(config: &NodeConfig) -> Finding {
 }
 
 /// Grades the clock's source and synchronization, either of which a container may hide.
-fn clock(source: Option<&str>, is_synchronized: Option<bool>) -> Finding {
+fn check_clock(source: Option<&str>, is_synchronized: Option<bool>) -> Finding {
     let source = source.map_or("unknown", str::trim);
     let state = match is_synchronized {
         Some(true) => "synchronized",
@@ -90,9 +90,9 @@ mod tests {
 
     #[test]
     fn only_a_clock_known_to_be_bad_draws_a_warning() {
-        assert_eq!(clock(Some("tsc\n"), Some(true)).grade, Grade::Ok);
-        assert_eq!(clock(None, None).grade, Grade::Ok);
-        assert_eq!(clock(Some("hpet\n"), Some(true)).grade, Grade::Warn);
-        assert_eq!(clock(Some("tsc\n"), Some(false)).grade, Grade::Warn);
+        assert_eq!(check_clock(Some("tsc\n"), Some(true)).grade, Grade::Ok);
+        assert_eq!(check_clock(None, None).grade, Grade::Ok);
+        assert_eq!(check_clock(Some("hpet\n"), Some(true)).grade, Grade::Warn);
+        assert_eq!(check_clock(Some("tsc\n"), Some(false)).grade, Grade::Warn);
     }
 }

@@ -77,7 +77,7 @@ impl Finding {
 /// Checks the machine and, if it can, measures the disk for `duration`. Leaves no file behind: one owned by root
 /// could lock the service's user out.
 pub fn check_machine(config: &NodeConfig, duration: Micros) -> (Vec<Finding>, Option<DiskProfile>) {
-    let mut findings = kernel::findings(config);
+    let mut findings = kernel::run_checks(config);
     let identity = DataDir::check(config);
     if matches!(identity, Err(DataDirError::Locked { .. })) {
         let advice = "A node is using it: stop the node to check the ports and the disk";
@@ -87,7 +87,7 @@ pub fn check_machine(config: &NodeConfig, duration: Micros) -> (Vec<Finding>, Op
     findings
         .push(Finding::from_result("ports", bind(config).map(|_| "all listen addresses are free")));
     findings.push(Finding::from_result("data_dir", identity.map(|()| config.data_dir.display())));
-    let (of_storage, profile) = storage::findings(config, duration);
+    let (of_storage, profile) = storage::run_checks(config, duration);
     findings.extend(of_storage);
     (findings, profile)
 }

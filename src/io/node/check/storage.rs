@@ -13,20 +13,20 @@ use crate::node::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
 /// Segments that a core prepares ahead of its log.
 const SPARE_SEGMENTS: u64 = 2;
 /// The p99 latency of durable writes above which the check warns.
-const P99_ADVISED: Micros = Micros::from_millis(10);
+const P99_WARNING: Micros = Micros::from_millis(10);
 /// The lowest plausible median latency of a durable write. Even the fastest disks are slower.
-const WRITE_P50_MIN: Micros = Micros(6);
+const PLAUSIBLE_LATENCY_MIN: Micros = Micros(6);
 /// Durable writes that should fit into an election timeout. An election takes several in a row.
 const WRITES_PER_ELECTION: u64 = 10;
 
-pub(super) fn findings(
+pub(super) fn run_checks(
     config: &NodeConfig,
     duration: Micros,
 ) -> (Vec<Finding>, Option<DiskProfile>) {
     // Check the nearest existing ancestor, on whose file system startup would create the directory.
     let directory = config.data_dir.ancestors().find(|path| path.exists());
     let directory = directory.unwrap_or(&config.data_dir);
-    let write_path = match file_system(directory) {
+    let write_path = match check_file_system(directory) {
         Ok(write_path) => write_path,
         Err(error) => return (vec![Finding::failed("file_system", error)], None),
     };
@@ -56,7 +56,7 @@ pub(super) fn findings(
     (findings, profile.ok())
 }
 
-fn file_system(directory: &Path) -> Result<WritePath, String> {
+fn check_file_system(directory: &Path) -> Result<WritePath, String> {
     tempfile::tempfile_in(directory).map_err(|error| {
         format!(
             "cannot create a file in `{}` ({}): make it writable for this user, or choose another --data-dir",
@@ -96,10 +96,10 @@ fn check_speed(profile: &DiskProfile, write_path: WritePath, election_timeout: M
     let timeout_ms = advised_us.div_ceil(1_000);
     Finding::ok("disk_speed", found)
         .warn_if(
-            one.p50_us < WRITE_P50_MIN.0,
+            one.p50_us < PLAUSIBLE_LATENCY_MIN.0,
             "No disk is that fast: the file system probably ignores syncs, or lies in memory",
         )
-        .warn_if(one.p99_us > P99_ADVISED.0, "Every write waits for the disk: use a dedicated SSD")
+        .warn_if(one.p99_us > P99_WARNING.0, "Every write waits for the disk: use a dedicated SSD")
         .warn_if(
             advised_us > election_timeout.0,
             &format!("Elections may time out: set --election-timeout-ms {timeout_ms} on all nodes"),

@@ -3,7 +3,7 @@
 use super::*;
 
 #[derive(Debug, Default)]
-struct Outcome {
+struct Results {
     requests: usize,
     rounds: usize,
     delay_max: Micros,
@@ -11,9 +11,9 @@ struct Outcome {
 
 /// Simulates two seconds and measures the last one. Clients start 130 µs apart, and wait `pause(client, now)` after
 /// each reply.
-fn simulate(clients: usize, round_time: u64, mut pause: impl FnMut(usize, Time) -> u64) -> Outcome {
-    let (mut gather, mut outcome) = (RequestBatcher::new(), Outcome::default());
-    let mut habits: Vec<Pattern> = (0..clients).map(|_| Pattern::default()).collect();
+fn simulate(clients: usize, round_time: u64, mut pause: impl FnMut(usize, Time) -> u64) -> Results {
+    let (mut gather, mut outcome) = (RequestBatcher::new(), Results::default());
+    let mut habits: Vec<RequestPattern> = (0..clients).map(|_| RequestPattern::default()).collect();
     let mut asks: Vec<Time> = (1..=clients as u64).map(|client| Time(client * 130)).collect();
     let mut answers = vec![Time(0); clients];
     let mut now = Time(1);
@@ -38,7 +38,7 @@ fn simulate(clients: usize, round_time: u64, mut pause: impl FnMut(usize, Time) 
             asks[client] = now + Micros(pause(client, now));
         }
         if now < Time(1_000_000) {
-            outcome = Outcome::default();
+            outcome = Results::default();
         }
         let timeout = gather.wait_hint(now).map(|wait| now + wait.timeout.max(Micros(1)));
         now = asks

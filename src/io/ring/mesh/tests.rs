@@ -10,7 +10,7 @@ fn wakers(cores: usize) -> Arc<[CoreWaker]> {
     (0..cores).map(|_| CoreWaker::new().expect("descriptors are left")).collect()
 }
 
-fn ring() -> Ring {
+fn test_ring() -> Ring {
     Ring::for_test(Features::ALL)
 }
 
@@ -27,8 +27,8 @@ fn message_number(letter: &MeshMessage) -> u64 {
 
 #[test]
 fn messages_stay_ordered_when_the_ring_is_full() {
-    let (sleepers, mut ring) = (wakers(2), ring());
-    let mut meshes = mesh(&sleepers);
+    let (sleepers, mut ring) = (wakers(2), test_ring());
+    let mut meshes = connect_cores(&sleepers);
     let (mut receiver, mut sender) = (meshes.pop().expect("two"), meshes.pop().expect("two"));
     let total = 10 * ring_capacity(2) as u64;
     for ticket in 0..total {
@@ -44,8 +44,8 @@ fn messages_stay_ordered_when_the_ring_is_full() {
 
 #[test]
 fn only_sleeping_cores_are_woken_and_only_once() {
-    let (sleepers, mut ring) = (wakers(2), ring());
-    let mut meshes = mesh(&sleepers);
+    let (sleepers, mut ring) = (wakers(2), test_ring());
+    let mut meshes = connect_cores(&sleepers);
     let (mut receiver, mut sender) = (meshes.pop().expect("two"), meshes.pop().expect("two"));
     sender.send(CoreId(1), numbered_message(1));
     sender.flush(&mut ring);
@@ -74,7 +74,7 @@ fn sleeping_core_never_misses_a_message() {
     for messages in [[Some(false); 2], [Some(true); 2], [None; 2], [None, Some(true)]] {
         let sleepers = wakers(2);
         thread::scope(|scope| {
-            for (mesh, messages) in mesh(&sleepers).into_iter().zip(messages) {
+            for (mesh, messages) in connect_cores(&sleepers).into_iter().zip(messages) {
                 scope.spawn(move || exchange_messages(mesh, open(messages)));
             }
         });
@@ -108,8 +108,8 @@ fn exchange_messages(mut mesh: Mesh, mut ring: Ring) {
 
 #[test]
 fn clients_frames_are_refused_when_too_many_bytes_wait() {
-    let (sleepers, mut ring) = (wakers(2), ring());
-    let mut meshes = mesh(&sleepers);
+    let (sleepers, mut ring) = (wakers(2), test_ring());
+    let mut meshes = connect_cores(&sleepers);
     let (mut receiver, mut sender) = (meshes.pop().expect("two"), meshes.pop().expect("two"));
     let connection = ConnectionId(1);
     let mut frame = AlignedBuf::new();

@@ -167,7 +167,7 @@ fn unsent_output_is_buffered_and_pauses_reading() {
         for piece in [30_000, 300_000] {
             let (token, mut other) = table.accept(Role::Client);
             let (mut random, mut sent) = (fastrand::Rng::with_seed(2), Vec::new());
-            while table.socket(token).backlog() <= 8 * BACKPRESSURE_BYTES {
+            while table.socket(token).blocked_bytes() <= 8 * BACKPRESSURE_BYTES {
                 let mut bytes = vec![0; piece];
                 random.fill(&mut bytes);
                 sent.extend_from_slice(&bytes);
@@ -176,7 +176,7 @@ fn unsent_output_is_buffered_and_pauses_reading() {
             }
             other.write_all(b"more").unwrap();
             table.turn();
-            let unsent = table.socket(token).unsent();
+            let unsent = table.socket(token).unsent_bytes();
             assert_eq!(table.sockets.heaviest_client(), Some((token, unsent)), "nothing was read");
 
             let mut received = vec![0; sent.len()];
@@ -198,7 +198,7 @@ fn declared_frame_length_allocates_nothing_and_eof_is_reported() {
         let (token, _) = table.accept(Role::Client);
         table.socket(token).buffer_partial(b"header", 4 << 20);
         assert_eq!(table.sockets.buffers.client_bytes(), 6);
-        assert!(matches!(table.wait_for_input(token), Err(CloseReason::Truncated(6))));
+        assert!(matches!(table.wait_for_input(token), Err(CloseReason::TruncatedFrame(6))));
     });
 }
 

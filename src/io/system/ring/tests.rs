@@ -68,7 +68,7 @@ fn each_of_many_transfers_completes_with_its_own_result() {
             memory.ensure_len(1);
             memory[..1][0] = number;
             let file = files[usize::from(number % 2)].clone();
-            ring.transfer(FileIo { tag, is_write: true, file, offset: tag, memory, length: 1 });
+            ring.queue_io(FileIo { tag, is_write: true, file, offset: tag, memory, length: 1 });
         }
         for completion in std::iter::repeat_with(|| ring.next_completions()).flatten().take(41) {
             let Completion::FileIoDone(transfer, result) = completion else { panic!("unasked") };

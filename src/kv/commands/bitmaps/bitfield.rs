@@ -1,10 +1,10 @@
 //! Integers of any width within a value's bits: `BITFIELD` and `BITFIELD_RO`.
 
 use sunstar_commands::Id;
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 use sunstar_store::table::Entry;
 
-use crate::calls::arguments::integer;
+use crate::calls::arguments::parse_int;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -15,7 +15,6 @@ pub(super) const BIT_OFFSET_LIMIT: u64 = 1 << 32;
 pub(super) const BAD_OFFSET: Failure =
     static_error("ERR bit offset is not an integer or out of range");
 
-/// An integer's width and whether it has a sign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct IntegerType {
     signed: bool,
@@ -23,7 +22,6 @@ struct IntegerType {
     bits: u32,
 }
 
-/// The overflow behaviour of a `BITFIELD` operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Overflow {
     Wrap,
@@ -31,7 +29,6 @@ enum Overflow {
     Fail,
 }
 
-/// One `GET`, `SET` or `INCRBY` operation of a `BITFIELD` command.
 #[derive(Clone, Copy, Debug)]
 struct Operation {
     integer_type: IntegerType,
@@ -60,7 +57,7 @@ impl IntegerType {
             _ => return Err(invalid),
         };
         let widest = if signed { 64 } else { 63 };
-        match number::unsigned(&text[1..]).and_then(|bits| u32::try_from(bits).ok()) {
+        match number::parse_u64(&text[1..]).and_then(|bits| u32::try_from(bits).ok()) {
             Some(bits) if (1..=widest).contains(&bits) => Ok(Self { signed, bits }),
             _ => Err(invalid),
         }
@@ -112,7 +109,7 @@ fn parse_offset(text: &[u8], width: IntegerType) -> Result<usize, Failure> {
         Some(text) => (text, u64::from(width.bits)),
         None => (text, 1),
     };
-    let offset = number::unsigned(text).and_then(|number| number.checked_mul(unit));
+    let offset = number::parse_u64(text).and_then(|number| number.checked_mul(unit));
     let offset = offset.filter(|&offset| offset <= BIT_OFFSET_LIMIT - u64::from(width.bits));
     offset.and_then(|offset| usize::try_from(offset).ok()).ok_or(BAD_OFFSET)
 }
@@ -140,8 +137,8 @@ fn parse_operations(words: &[&[u8]]) -> Result<Vec<Operation>, Failure> {
         let offset = parse_offset(offset, integer_type)?;
         let action = match by {
             None => Action::Get,
-            Some(number) if name == b"SET" => Action::Set(integer(number)?),
-            Some(by) => Action::Increment(integer(by)?),
+            Some(number) if name == b"SET" => Action::Set(parse_int(number)?),
+            Some(by) => Action::Increment(parse_int(by)?),
         };
         operations.push(Operation { integer_type, offset, action, overflow });
     }
@@ -149,7 +146,7 @@ fn parse_operations(words: &[&[u8]]) -> Result<Vec<Operation>, Failure> {
 }
 
 /// Returns the bits of an operation's integer. The value counts as padded with zeros.
-fn read_bits(value: Text<'_>, operation: &Operation) -> u64 {
+fn read_bits(value: StrRef<'_>, operation: &Operation) -> u64 {
     let bit = |at: usize| value.byte(at / 8) >> (7 - at % 8) & 1;
     (operation.offset..operation.end_offset()).fold(0, |bits, at| bits << 1 | u64::from(bit(at)))
 }

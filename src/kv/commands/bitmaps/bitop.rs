@@ -5,7 +5,7 @@ use std::ops::Range;
 use sunstar_base::Rules;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
-use sunstar_store::string::{LongString, Text};
+use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
 use crate::calls::failure::{Failure, SYNTAX, formatted, static_error, static_limit};
@@ -22,8 +22,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Combines the bytes of a source with those of the result so far.
 type CombineFn = fn(&mut [u8], &[u8]);
 
-const OR: CombineFn = |result, source| zip_with(result, source, |a, b| a | b);
-const AND: CombineFn = |result, source| zip_with(result, source, |a, b| a & b);
+const OR_FN: CombineFn = |result, source| zip_with(result, source, |a, b| a | b);
+const AND_FN: CombineFn = |result, source| zip_with(result, source, |a, b| a & b);
 
 #[derive(Clone, Copy)]
 enum Operator {
@@ -68,8 +68,8 @@ impl Operator {
     fn parse(name: &[u8], sources: usize, rules: Rules) -> Result<Self, Failure> {
         let name = name.to_ascii_uppercase();
         let operator = match &name[..] {
-            b"AND" => Self::Fold(0xff, AND),
-            b"OR" => Self::Fold(0, OR),
+            b"AND" => Self::Fold(0xff, AND_FN),
+            b"OR" => Self::Fold(0, OR_FN),
             b"XOR" => Self::Fold(0, |result, source| zip_with(result, source, |a, b| a ^ b)),
             b"NOT" if sources == 1 => {
                 Self::Fold(0, |result, source| zip_with(result, source, |_, b| !b))
@@ -80,7 +80,7 @@ impl Operator {
             _ if !rules.has_newer_options() => return Err(SYNTAX),
             b"DIFF" => Self::FirstWithRest(|rest, first| zip_with(rest, first, |a, b| !a & b)),
             b"DIFF1" => Self::FirstWithRest(|rest, first| zip_with(rest, first, |a, b| a & !b)),
-            b"ANDOR" => Self::FirstWithRest(AND),
+            b"ANDOR" => Self::FirstWithRest(AND_FN),
             b"ONE" => Self::ExactlyOne,
             _ => return Err(SYNTAX),
         };
@@ -94,18 +94,18 @@ impl Operator {
     }
 
     /// Computes a range of the result.
-    fn apply(self, sources: &[Text<'_>], range: &Range<usize>) -> Result<Vec<u8>, Failure> {
+    fn apply(self, sources: &[StrRef<'_>], range: &Range<usize>) -> Result<Vec<u8>, Failure> {
         let zeros = || vec![0; range.len()];
         match self {
             Self::Fold(neutral, join) => fold(vec![neutral; range.len()], sources, range, join),
             Self::FirstWithRest(join) => {
-                fold(fold(zeros(), &sources[1..], range, OR)?, &sources[..1], range, join)
+                fold(fold(zeros(), &sources[1..], range, OR_FN)?, &sources[..1], range, join)
             }
             Self::ExactlyOne => {
                 let (mut seen, mut repeated) = (zeros(), zeros());
                 for source in sources.chunks(1) {
-                    OR(&mut repeated, &fold(seen.clone(), source, range, AND)?);
-                    seen = fold(seen, source, range, OR)?;
+                    OR_FN(&mut repeated, &fold(seen.clone(), source, range, AND_FN)?);
+                    seen = fold(seen, source, range, OR_FN)?;
                 }
                 zip_with(&mut seen, &repeated, |a, b| a & !b);
                 Ok(seen)
@@ -117,13 +117,13 @@ impl Operator {
 /// Folds `range` of each source into `result`, which has the range's length.
 fn fold(
     mut result: Vec<u8>,
-    sources: &[Text<'_>],
+    sources: &[StrRef<'_>],
     range: &Range<usize>,
     join: CombineFn,
 ) -> Result<Vec<u8>, Failure> {
     for source in sources {
         meter::charge_bytes(4, range.len());
-        work::check(0)?;
+        work::check_limits(0)?;
         let mut rest = &mut result[..];
         for block in source.blocks(range.start.min(source.len())..range.end.min(source.len())) {
             join(rest.split_off_mut(..block.len()).expect("the blocks lie in the range"), block);

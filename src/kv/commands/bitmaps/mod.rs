@@ -5,11 +5,11 @@ mod bitop;
 
 use sunstar_commands::{BitmapCommand, Id};
 use sunstar_meter as meter;
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 
 use self::bitfield::{BAD_OFFSET, BIT_OFFSET_LIMIT};
 use super::strings::{clamped_range, range_of};
-use crate::calls::arguments::{integer, is_arg};
+use crate::calls::arguments::{is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -26,9 +26,8 @@ pub(super) const fn handler(id: BitmapCommand) -> Handler {
     }
 }
 
-/// Parses a bit's offset.
 fn parse_offset(text: &[u8]) -> Result<usize, Failure> {
-    let offset = number::unsigned(text).filter(|&offset| offset < BIT_OFFSET_LIMIT);
+    let offset = number::parse_u64(text).filter(|&offset| offset < BIT_OFFSET_LIMIT);
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
     offset.ok_or(BAD_OFFSET)
 }
@@ -81,15 +80,15 @@ impl BitmapRange {
         let bounds = match *words {
             [] => (0, -1),
             [_] if id == Id::BITCOUNT => return Err(SYNTAX),
-            [start] => (integer(start)?, -1),
-            // `BITPOS` checks the unit before the end.
+            [start] => (parse_int(start)?, -1),
+            // `BITPOS` reports an invalid `BIT`/`BYTE` argument before it parses the end index.
             [start, _, unit]
                 if id == Id::BITPOS && space.uses_redis_reply_fixes() && !is_unit(unit) =>
             {
-                return integer(start).and(Err(SYNTAX));
+                return parse_int(start).and(Err(SYNTAX));
             }
             [_, _, _, _, ..] if space.rules().follows_redis_7_4() => return Err(SYNTAX),
-            [start, end, ..] => (integer(start)?, integer(end)?),
+            [start, end, ..] => (parse_int(start)?, parse_int(end)?),
         };
         match *words {
             [] | [_] | [_, _] => Ok(Self { bounds, in_bits: false }),
@@ -112,7 +111,7 @@ fn look_up_with_range<'a>(
     space: &'a Keyspace<'_>,
     args: Args<'_>,
     first: usize,
-) -> Result<Option<(Text<'a>, BitmapRange)>, Failure> {
+) -> Result<Option<(StrRef<'a>, BitmapRange)>, Failure> {
     let read = || BitmapRange::parse(space, args.id(), &args[first..]);
     let span = space.rules().follows_redis_7_4().then(read).transpose()?;
     let Some(value) = space.look_up_value(args[1])? else { return Ok(None) };
@@ -143,7 +142,7 @@ fn count_ones(bytes: &[u8]) -> usize {
 }
 
 fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let bit = match integer(args[2])? {
+    let bit = match parse_int(args[2])? {
         0 => 0,
         1 => 1,
         _ => return Err(static_error("ERR The bit argument must be 1 or 0.")),
@@ -154,7 +153,7 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     };
     let range_of = if space.uses_redis_reply_fixes() { clamped_range } else { range_of };
     let range = span.first_and_last_bit(value.len(), range_of);
-    let found = range.and_then(|range| first_bit(value, bit, range));
+    let found = range.and_then(|range| find_first_bit(value, bit, range));
     match found {
         Some(at) => reply.count(at),
         // Without an explicit end, the string counts as padded with zeros.
@@ -164,8 +163,8 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     Ok(())
 }
 
-/// Returns the first bit from `first` to `last` that is `bit`.
-fn first_bit(value: Text<'_>, bit: u8, (first, last): (usize, usize)) -> Option<usize> {
+/// Returns the position of the first bit equal to `bit` in the range from `first` to `last`.
+fn find_first_bit(value: StrRef<'_>, bit: u8, (first, last): (usize, usize)) -> Option<usize> {
     let (none, mut start) = (if bit == 1 { 0 } else { 0xff }, first / 8 * 8);
     value.blocks(first / 8..last / 8 + 1).find_map(|block| {
         let (from, to) = (first.max(start), last.min(start + block.len() * 8 - 1));

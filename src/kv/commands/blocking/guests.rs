@@ -33,14 +33,14 @@ use crate::calls::wait::{Attempt, queue_id_of};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, record_name};
 
-/// The limit on other blocked clients that one transaction serves. Its first run assumes that all succeed, so each
-/// failure wastes up to this many pops.
+/// The limit on other blocked clients that one transaction serves. The transaction's first attempt assumes that every
+/// pop succeeds, so each failed pop wastes up to this many others.
 const EXTRA_WAITERS_MAX: usize = 128;
 
 /// The total reply size at which a transaction stops serving other clients: its requests carry the moved elements.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// The limit on higher-priority keys that a transaction checks for the clients it serves. One client may exceed it.
+/// The limit on keys that a transaction checks because blocked clients list them first. One client may exceed it.
 const PRIORITY_KEYS_MAX: usize = 256;
 
 /// A blocking command that takes elements from a list or a sorted set.
@@ -91,7 +91,7 @@ pub(super) fn enqueue_joining_waiter(
     Ok(enqueue_before(space, name, line, slot, &watcher).then_some(line))
 }
 
-/// Ends a wait to share a transaction, outside that transaction: pops if no other key is needed, else replies null.
+/// Answers a client still waiting to join another's transaction: pops if no other key is needed, else replies null.
 pub(super) fn serve_or_reply_null(space: &mut Keyspace<'_>, name: &[u8], guest: Waiter) {
     let command = arguments_of(&guest.call).unwrap_or_default();
     let is_alone = JoinRequest::read(&guest.join).is_some_and(|seat| seat.earlier_keys.is_empty())
@@ -197,13 +197,13 @@ impl ServeProgress<'_> {
         }
         self.served_count += 1;
         let serial = u32::try_from(self.served_count).expect("there are few");
-        let source = capture_pop_origin(space, pop.source, pop.queue_id(), serial);
+        let origin = capture_pop_origin(space, pop.source, pop.queue_id(), serial);
         let reply = run_pop(space, &waiter, command)?;
         self.reply_bytes += reply.len();
         if let Some(destination) = pop.destination {
             self.empty_keys.remove(destination);
         }
-        deliver_reply(space, name, Waiter { source, ..waiter }, reply);
+        deliver_reply(space, name, Waiter { origin, ..waiter }, reply);
         Ok(true)
     }
 
@@ -238,7 +238,7 @@ fn run_pop(
     command: &[&[u8]],
 ) -> Result<Vec<u8>, Failure> {
     let mut reply = space.new_waiter_reply(Vec::new());
-    space.attempt = Attempt::Last;
+    space.blocking = Attempt::Last;
     space.call(command, &mut reply)?;
     if let Some(JoinRequest { watcher: (slot, id), .. }) = JoinRequest::read(&waiter.join) {
         space.in_scope(slot, space.scope, |space| dequeue(space, &record_name(id), &waiter.queues));

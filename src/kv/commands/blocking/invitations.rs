@@ -14,7 +14,7 @@ use sunstar_txn::guests::INVITED;
 
 use super::lines::{queue_members, waiter_for_member};
 use super::reservations::owner_id;
-use super::watchers::{can_share, is_watcher};
+use super::watchers::{can_batch, is_watcher};
 use crate::calls::Args;
 use crate::state::State;
 use crate::state::waiters::{PausedQueue, Waiter, wakeup_token};
@@ -35,7 +35,7 @@ pub(crate) fn send_invitations(state: &mut State) {
 /// Invites one blocked client per spare element to share the transaction, stopping at the first that cannot share.
 fn invite_waiters(tables: &SlotTables, stopped: &PausedQueue, notices: &mut Vec<(u64, Vec<u8>)>) {
     let &PausedQueue { queue_id, database, ref key } = stopped;
-    let entry = tables.live(Slot::of_key(key), Name { database, ..Name::of_key(key) });
+    let entry = tables.live_entry(Slot::of_key(key), Name { database, ..Name::of_key(key) });
     let elements = entry.and_then(Entry::collection).map_or(0, |it| it.len());
     let Some(members) = queue_members(tables, queue_id) else { return };
     let is_woken = |name: &[u8]| {
@@ -53,7 +53,7 @@ fn invite_waiters(tables: &SlotTables, stopped: &PausedQueue, notices: &mut Vec<
         if !is_watcher(&waiter) {
             continue;
         }
-        let Some(position) = key_position(&waiter, key).filter(|_| can_share(name)) else {
+        let Some(position) = key_position(&waiter, key).filter(|_| can_batch(name)) else {
             return;
         };
         notices
@@ -61,7 +61,6 @@ fn invite_waiters(tables: &SlotTables, stopped: &PausedQueue, notices: &mut Vec<
     }
 }
 
-/// Returns the index of `key` among the keys of a blocked client's command.
 fn key_position(watcher: &Waiter, key: &[u8]) -> Option<usize> {
     let args = arguments_of(&watcher.call)?;
     let all = unscoped(args.get(2..)?);

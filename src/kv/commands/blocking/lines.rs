@@ -4,9 +4,9 @@ use sunstar_base::Slot;
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
-use sunstar_txn::locks::Notice;
+use sunstar_txn::locks::WaitNotice;
 
-use super::records::{RECORD_TTL_MS, locate};
+use super::records::{RECORD_TTL_MS, locate_queue};
 use crate::calls::Outcome;
 use crate::calls::failure::static_error;
 use crate::calls::keyspace::Keyspace;
@@ -39,10 +39,10 @@ pub(super) fn ensure_capacity(space: &mut Keyspace<'_>, lines: &[u64]) -> Outcom
 /// Renews the waiter's lease, and appends it to each of its wait queues that lacks it.
 pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) {
     let (now, member) = (space.now_ms(), &encode_queue_member(space.slot, name));
-    waiter.lease = (now + LEASE_MS).min(waiter.deadline);
-    waiter.leadership = space.tables().context().leader_term_id;
+    waiter.lease_end = (now + LEASE_MS).min(waiter.deadline);
+    waiter.leader_term = space.tables().context().leader_term_id;
     space.put_record(name, &waiter.encode(), now + RECORD_TTL_MS);
-    for (slot, line) in waiter.queues.iter().copied().map(locate) {
+    for (slot, line) in waiter.queues.iter().copied().map(locate_queue) {
         let expiry = space.tables().now_ms(slot) + RECORD_TTL_MS;
         let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
         cursor.edit(Kind::SortedSet, |line| {
@@ -70,7 +70,7 @@ pub(super) fn enqueue_before(
     let score =
         find_queue(space, line).and_then(|line| line.score(&encode_queue_member(slot, other)));
     let Some(score) = score else { return false };
-    let (member, (slot, line)) = (encode_queue_member(space.slot, name), locate(line));
+    let (member, (slot, line)) = (encode_queue_member(space.slot, name), locate_queue(line));
     let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
     // The scores of ordinary waiters are at least 1 apart, so this one falls between two of them.
     cursor.edit(Kind::SortedSet, |line| line.set_score(&member, score - 0.5));
@@ -85,7 +85,7 @@ pub(super) fn deliver_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waite
     let token = wakeup_token(name);
     if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_bytes_max {
         // The reply does not fit a frame, so the client is asked to renew immediately and fetch it.
-        waiter.reply = Notice { token, pause_ms: 0 }.encode();
+        waiter.reply = WaitNotice { token, pause_ms: 0 }.encode();
     }
     space.state_mut().wakeups.push((token, waiter.reply));
 }
@@ -98,7 +98,7 @@ pub(super) fn slot_queue_id(slot: Slot) -> u64 {
 
 /// Returns whether any client is blocked on both a key of `slot` and keys of other groups.
 pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
-    tables.live(slot, Name::of_record(&locate(slot_queue_id(slot)).1)).is_some()
+    tables.live_entry(slot, Name::of_record(&locate_queue(slot_queue_id(slot)).1)).is_some()
 }
 
 /// Returns the time of the next renewal. All waiters renew at the same moments, so that their renewals share log entries.
@@ -113,7 +113,7 @@ pub(super) fn remove_waiter(space: &mut Keyspace<'_>, name: &[u8], waiter: &Wait
 
 pub(super) fn dequeue(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
     let (member, tables) = (encode_queue_member(space.slot, name), space.tables_mut());
-    for (slot, line) in lines.iter().copied().map(locate) {
+    for (slot, line) in lines.iter().copied().map(locate_queue) {
         if tables.serves(slot) {
             let mut cursor = tables.live_cursor(slot, Name::of_record(&line));
             cursor.edit(Kind::SortedSet, |line| line.remove(&member));
@@ -146,7 +146,6 @@ pub(super) fn waiter_for_member<'m>(
     Some((slot, name, waiter))
 }
 
-/// Encodes a waiter as a member of a wait queue's sorted set.
 fn encode_queue_member(slot: Slot, name: &[u8]) -> Vec<u8> {
     [&slot.number().to_le_bytes(), name].concat()
 }
@@ -156,7 +155,7 @@ pub(super) fn find_queue<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Colle
 }
 
 pub(super) fn queue_members(tables: &SlotTables, line: u64) -> Option<Collection<'_>> {
-    let (slot, name) = locate(line);
-    let record = tables.live(slot, Name::of_record(&name))?;
+    let (slot, name) = locate_queue(line);
+    let record = tables.live_entry(slot, Name::of_record(&name))?;
     record.collection().filter(|line| line.kind() == Kind::SortedSet)
 }

@@ -31,8 +31,8 @@ use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, signal};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
-use sunstar_txn::guests::JOIN;
-use sunstar_txn::locks::Notice;
+use sunstar_txn::guests::JOIN_STEP;
+use sunstar_txn::locks::WaitNotice;
 
 pub(super) use self::guests::pop_and_serve_waiters;
 pub(super) use self::lines::has_watchers;
@@ -65,7 +65,7 @@ const SERVE_GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// Handles the internal `BLOCK` call, by which a gateway manages a blocking command's wait:
 /// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…` or `BLOCK JOIN id seat command…`.
-pub(super) fn block(
+pub(super) fn handle_block(
     space: &mut Keyspace<'_>,
     step: &[u8],
     id: &[u8],
@@ -76,7 +76,7 @@ pub(super) fn block(
     if step == b"PUSH" && may_return {
         return returns::push_back(space, command, reply);
     }
-    if let (JOIN, [seat, command @ ..]) = (step, command)
+    if let (JOIN_STEP, [seat, command @ ..]) = (step, command)
         && space.rules().serves_guests()
     {
         return join_transaction(space, id, seat, command, reply);
@@ -152,7 +152,7 @@ fn start_wait(
         return Err(static_error("ERR the keys to wait for exceed 256 KiB"));
     }
     ensure_capacity(space, &lines)?;
-    wait(
+    enqueue_and_reply(
         space,
         name,
         Waiter { deadline, queues: lines, stream_ids: positions, call, ..Waiter::default() },
@@ -178,7 +178,7 @@ fn join_transaction(
         Some(line) => {
             let (queues, join) = (vec![line], join.to_vec());
             let guest = Waiter { deadline: u64::MAX, queues, join, call, ..Waiter::default() };
-            wait(space, &name, guest, reply);
+            enqueue_and_reply(space, &name, guest, reply);
         }
         None => reply.null_array(),
     }
@@ -190,13 +190,13 @@ fn renew_wait(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut
     if retry_waiter(space, &waiter, attempt, reply)? {
         remove_waiter(space, name, &waiter);
     } else {
-        wait(space, name, waiter, reply);
+        enqueue_and_reply(space, name, waiter, reply);
     }
     Ok(())
 }
 
 /// Queues the waiter with a fresh lease, and replies with the time until its next renewal.
-fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut Reply) {
+fn enqueue_and_reply(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut Reply) {
     enqueue(space, name, &mut waiter);
     let now = space.now_ms();
     let next = next_renewal(now).min(waiter.deadline);
@@ -204,12 +204,12 @@ fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut R
     let pause_ms =
         if is_planted(PlantedBug::HeldPopWaits) { next - now } else { next.saturating_sub(now) };
     let pause_ms = pause_ms.min(space.unblocks_in_ms.take().unwrap_or(u64::MAX));
-    reply.push_raw(&Notice { token: wakeup_token(name), pause_ms }.encode());
+    reply.push_raw(&WaitNotice { token: wakeup_token(name), pause_ms }.encode());
 }
 
 /// Serves the clients blocked on newly created keys, oldest first. Serving may create more keys.
 pub(super) fn serve_waiters(space: &mut Keyspace<'_>) {
-    let (mut serial, before) = (0, space.tables().bytes());
+    let (mut serial, before) = (0, space.tables().memory());
     while let Some((kind, database, key)) = space.ready_keys.pop_front() {
         space.in_scope(Slot::of_key(&key), Scope::of(database), |space| {
             serve_key(space, kind, &key, before, &mut serial);
@@ -222,7 +222,7 @@ fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, seri
     let (line, mut rank) = (queue_id_of(kind, space.scope.database, key), 0);
     let bytes_max = space.tables().v3_memory_bytes() + STREAM_COPY_BYTES_MAX;
     while (kind != Kind::Stream || space.tables().v3_memory_bytes() < bytes_max)
-        && (space.tables().bytes() <= before + SERVE_GROWTH_BYTES_MAX
+        && (space.tables().memory() <= before + SERVE_GROWTH_BYTES_MAX
             || !space.rules().bounds_serving_waiters())
         && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
         && !reservations::is_reserved_exclusively(space, key)
@@ -230,10 +230,10 @@ fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, seri
     {
         *serial += 1;
         let ready = DatabaseKey { database: space.scope.database, key };
-        let source = returns::capture_pop_origin(space, key, line, *serial);
+        let origin = returns::capture_pop_origin(space, key, line, *serial);
         space.in_scope(slot, Scope::default(), |space| {
             let has_ended = waiter.is_none_or(|waiter| {
-                maybe_serve_waiter(space, &name, Waiter { source, ..waiter }, ready)
+                maybe_serve_waiter(space, &name, Waiter { origin, ..waiter }, ready)
             });
             // A wait queue in a fully locked slot cannot be changed, so finished waiters keep their positions.
             if has_ended && space.tables().serves(Slot::of_key(key)) {
@@ -273,7 +273,7 @@ fn maybe_serve_waiter(
         if tried.is_err() {
             // Ask the blocked client to renew its wait immediately. The renewal waits for the lock and retries the command.
             let token = wakeup_token(name);
-            space.state_mut().wakeups.push((token, Notice { token, pause_ms: 0 }.encode()));
+            space.state_mut().wakeups.push((token, WaitNotice { token, pause_ms: 0 }.encode()));
         }
         return false;
     }
@@ -304,7 +304,7 @@ fn try_command(
     attempt: Attempt,
     reply: &mut Reply,
 ) -> Result<Option<Wait>, Failure> {
-    space.attempt = attempt;
+    space.blocking = attempt;
     let Err(failure) = space.call(command, reply) else { return Ok(None) };
     reply.truncate(0);
     match failure {

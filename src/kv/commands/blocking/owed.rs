@@ -15,7 +15,7 @@ use crate::calls::wait::queue_id_of;
 pub(crate) struct AwaitedKeys {
     /// Whether several calls share the transaction. With one call, or in older cluster versions, no key is protected.
     is_shared_transaction: bool,
-    /// The keys that have been filled for a waiting client, sorted.
+    /// The sorted keys to which earlier calls have pushed elements for a blocked client.
     keys: Vec<KeyLock>,
     /// How many of the transaction's created keys have been checked for waiters.
     checked_key_count: usize,

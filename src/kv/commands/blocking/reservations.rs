@@ -1,4 +1,4 @@
-//! Keys that are locked for a blocked client which cannot be served within the entry that has filled them.
+//! Reserves a key for a blocked client that cannot be served in the log entry that pushed to the key.
 //!
 //! The client's command needs other groups, or another key that is locked. No later command takes the element
 //! meanwhile, and the clients queued behind it wait until the key is released.
@@ -31,7 +31,6 @@ pub(super) fn reserve(
     leases::put(space.tables_mut(), at.slot, &record, &[&[database], key].concat(), LEASE_MS);
 }
 
-/// Returns whether a key of a database is reserved for the waiter of this name.
 pub(super) fn is_reserved(
     space: &Keyspace<'_>,
     name: &[u8],
@@ -44,7 +43,6 @@ pub(super) fn is_reserved(
         .any(|record| record.value().split_first() == Some((&database, key)))
 }
 
-/// Returns whether the key is reserved exclusively for some waiter.
 pub(super) fn is_reserved_exclusively(space: &Keyspace<'_>, key: &[u8]) -> bool {
     let (tables, lock) =
         (space.tables(), || KeyLock::of_key(Location::of_key(key), LockMode::Shared));
@@ -58,7 +56,7 @@ pub(super) fn claim(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]]) ->
         collect_command_locks(command, &mut keys);
     }
     let own = |key: KeyLock| {
-        leases::by_owner(space.tables(), key.slot()?, LockKind::Reserved, owner_id(name))
+        leases::find_by_owner(space.tables(), key.slot()?, LockKind::Reserved, owner_id(name))
     };
     let (slots, ranks): (Vec<_>, Vec<_>) =
         keys.into_iter().filter_map(own).map(|it| (it.home_slot, it.age_order)).unzip();
@@ -75,13 +73,13 @@ pub(super) fn release(
 ) {
     for slot in slots {
         while let Some(lock) =
-            leases::by_owner(space.tables(), slot, LockKind::Reserved, owner_id(name))
+            leases::find_by_owner(space.tables(), slot, LockKind::Reserved, owner_id(name))
         {
             let value =
                 space.tables().lock_record(lock).map(|it| it.value().to_vec()).unwrap_or_default();
             let (record, has_stopped_line) =
                 (lock.name.clone(), lock.keys.iter().any(|it| it.is_exclusive()));
-            leases::remove(space.tables_mut(), slot, &record);
+            leases::remove_lock(space.tables_mut(), slot, &record);
             let Some((&database, key)) = value.split_first().filter(|_| has_stopped_line) else {
                 continue;
             };

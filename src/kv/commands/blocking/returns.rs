@@ -9,7 +9,7 @@ use sunstar_commands::Id;
 use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
 
-use super::records::{RECORD_TTL_MS, locate};
+use super::records::{RECORD_TTL_MS, locate_queue};
 use crate::calls::arguments::{End, is_arg};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
@@ -24,7 +24,7 @@ const TRACKED_ELEMENTS_MAX: usize = 1_024;
 
 /// A list element that was pushed back after its client disconnected.
 #[derive(Clone, Copy)]
-struct Returned {
+struct PushedBack {
     popped_at: PopOrder,
     returned_at: PopOrder,
     hash: u64,
@@ -39,8 +39,8 @@ pub(super) fn push_back(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut
     }
 }
 
-/// Undoes the command of a waiter that was served. Returns false, and changes nothing, if it has popped nothing, ran
-/// under `ONCE`, or if its key has another type or group by now.
+/// Undoes a blocked client's completed pop. Returns false and changes nothing if no element was popped, the command ran
+/// under `ONCE`, or the key has since changed its type or group.
 pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Waiter) -> bool {
     let Call { scope, args: all, command: Some(command) } = Call::resolve(space, command) else {
         return false;
@@ -63,7 +63,7 @@ pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
     let (slot, kind) =
         (Slot::of_key(key), if end.is_some() { Kind::List } else { Kind::SortedSet });
     let line = queue_id_of(kind, scope.database, key);
-    let source = waiter.source.unwrap_or_default();
+    let source = waiter.origin.unwrap_or_default();
     let expiry = if source.queue == line { source.expiry } else { 0 };
     space.has_lock_conflict |=
         args.keys().any(|key| space.tables().is_slot_locked(Slot::of_key(key)))
@@ -118,7 +118,7 @@ fn return_to_list(
     stamp: PopOrder,
 ) -> bool {
     let is_last = end == End::Last;
-    let name = [&locate(line).1[..], &[u8::from(is_last)]].concat();
+    let name = [&locate_queue(line).1[..], &[u8::from(is_last)]].concat();
     let mut run = returned_at(space, &name, key, is_last);
     let earlier =
         run.iter().take_while(|it| it.popped_at < stamp && stamp < it.returned_at).count();
@@ -128,7 +128,7 @@ fn return_to_list(
         return false;
     }
     if earlier > 0 {
-        _ = space.edit(key, Kind::List, |list| {
+        _ = space.modify(key, Kind::List, |list| {
             list.remove_range(end.rank_range(elements.len(), list.len()));
             for (depth, element) in (earlier..).zip(elements) {
                 list.insert(if is_last { list.len() - depth } else { depth }, element);
@@ -136,8 +136,11 @@ fn return_to_list(
         });
     }
     let put_back = pop_order(space, 0);
-    let note =
-        |value: &&[u8]| Returned { popped_at: stamp, returned_at: put_back, hash: hash_of(value) };
+    let note = |value: &&[u8]| PushedBack {
+        popped_at: stamp,
+        returned_at: put_back,
+        hash: hash_of(value),
+    };
     run.splice(earlier..earlier, elements.iter().take(TRACKED_ELEMENTS_MAX).map(note));
     let words = run.iter().take(TRACKED_ELEMENTS_MAX);
     let words =
@@ -147,23 +150,23 @@ fn return_to_list(
     true
 }
 
-/// Returns the returned elements that are still at an end of a list, outermost first.
-fn returned_at(space: &Keyspace<'_>, name: &[u8], key: &[u8], is_last: bool) -> Vec<Returned> {
+/// Lists the elements pushed back for disconnected clients that are still at one end of a list, outermost first.
+fn returned_at(space: &Keyspace<'_>, name: &[u8], key: &[u8], is_last: bool) -> Vec<PushedBack> {
     let (Some(record), Ok(list)) = (space.record(name), space.collection(key, Kind::List)) else {
         return Vec::new();
     };
     let words: Vec<u64> =
         record.value().as_chunks().0.iter().map(|it| u64::from_le_bytes(*it)).collect();
-    let read = |words: &[u64; 7]| Returned {
+    let read = |words: &[u64; 7]| PushedBack {
         popped_at: [words[0], words[1], words[2]],
         returned_at: [words[3], words[4], words[5]],
         hash: words[6],
     };
-    let run: Vec<Returned> = words.as_chunks().0.iter().map(read).collect();
+    let run: Vec<PushedBack> = words.as_chunks().0.iter().map(read).collect();
     let ranks = End::last_if(is_last).rank_range(run.len(), list.len());
     let held: Vec<u64> = list.walk(ranks, is_last).map(|it| hash_of(it.value)).collect();
     let is_still_there =
-        |rest: &&[Returned]| rest.iter().map(|it| &it.hash).eq(held.iter().take(rest.len()));
+        |rest: &&[PushedBack]| rest.iter().map(|it| &it.hash).eq(held.iter().take(rest.len()));
     (0..run.len()).map(|popped| &run[popped..]).find(is_still_there).unwrap_or_default().to_vec()
 }
 
@@ -171,7 +174,7 @@ fn hash_of(value: &[u8]) -> u64 {
     content_hash::of_bytes(0, &value[..value.len().min(HASHED_BYTES_MAX)]) ^ value.len() as u64
 }
 
-/// The number of leading bytes hashed to identify a value, so that the cost does not grow with the neighbours' sizes.
+/// The number of leading bytes hashed to identify a list element, which bounds the cost for large elements.
 const HASHED_BYTES_MAX: usize = 1_024;
 
 /// Returns the strings and doubles of a reply, in order.
@@ -197,6 +200,6 @@ pub(super) fn capture_pop_origin(
 }
 
 fn pop_order(space: &Keyspace<'_>, serial: u32) -> PopOrder {
-    let place = space.origin.log_position;
+    let place = space.log_origin.log_position;
     [space.now_ms(), place.index.0, u64::from(place.position) << 32 | u64::from(serial)]
 }

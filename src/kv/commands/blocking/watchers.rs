@@ -1,7 +1,7 @@
 //! A client whose keys are in several groups has a *watcher* in each, which is queued at the keys like any waiter.
 //!
-//! A watcher cannot be served in its group, or two groups could each pop for it. So when its turn comes the key is reserved,
-//! and its gateway runs the whole command.
+//! A group never pops for a watcher, since two groups could both do so. Instead it reserves the key when the watcher is
+//! first in the queue, and the client's gateway runs the whole command.
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, call_of};
@@ -9,11 +9,11 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 use sunstar_txn::encoding::{take_argument, take_word};
-use sunstar_txn::guests::{FIRST, JOINABLE};
-use sunstar_txn::locks::{LOCKS, Notice, READY};
+use sunstar_txn::guests::{FIRST_WAITER, JOINABLE_ID_SUFFIX};
+use sunstar_txn::locks::{KEY_READY, LOCKS, WaitNotice};
 
 use super::lines::{enqueue, ensure_capacity, next_renewal, remove_waiter, slot_queue_id};
-use super::records::{ID_BYTES_MAX, locate};
+use super::records::{ID_BYTES_MAX, locate_queue};
 use super::reservations;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
@@ -26,8 +26,7 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{PausedQueue, Waiter, record_name, wakeup_token};
 
 /// A blocking command, restricted to the client's keys in this group.
-struct Watch<'a> {
-    /// When the client began to wait.
+struct WatchedCommand<'a> {
     start: u64,
     call: Call<'a>,
     kind: Kind,
@@ -44,7 +43,7 @@ pub(crate) fn watch(
     is_last: bool,
     command: &[&[u8]],
 ) -> Result<Option<usize>, Failure> {
-    let watch = Watch::parse(space, since, command)
+    let watch = WatchedCommand::parse(space, since, command)
         .filter(|_| id.len() <= ID_BYTES_MAX)
         .ok_or(MALFORMED)?;
     let (name, slots) = (record_name(id), watch.keys.iter().map(|key| Slot::of_key(key)));
@@ -85,7 +84,7 @@ pub(crate) fn answer_watcher(
     let pause_ms = pause_ms.min(space.unblocks_in_ms.unwrap_or(u64::MAX));
     reply.push_raw(&match ready {
         Some(position) => ready_notice(space, id, position),
-        None => Notice { token: wakeup_token(&record_name(id)), pause_ms }.encode(),
+        None => WaitNotice { token: wakeup_token(&record_name(id)), pause_ms }.encode(),
     });
 }
 
@@ -97,7 +96,7 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
     };
     remove_waiter(space, &name, &waiter);
     if space.tables().has_locks() && !is_planted(PlantedBug::ReservationLeftBehind) {
-        reservations::release(space, &name, waiter.queues.iter().map(|&line| locate(line).0));
+        reservations::release(space, &name, waiter.queues.iter().map(|&line| locate_queue(line).0));
     }
 }
 
@@ -112,7 +111,8 @@ pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready:
     }
     let args = arguments_of(&waiter.call).unwrap_or_default();
     let [_, mut since, ref command @ ..] = args[..] else { return };
-    let Some(watch) = take_word(&mut since).and_then(|since| Watch::parse(space, since, command))
+    let Some(watch) =
+        take_word(&mut since).and_then(|since| WatchedCommand::parse(space, since, command))
     else {
         return;
     };
@@ -131,10 +131,10 @@ pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready:
 
 /// Ends a cross-group waiter's lease. The waiter keeps its queue positions, but is skipped.
 pub(super) fn end_lease(space: &mut Keyspace<'_>, name: &[u8], watcher: Waiter) {
-    space.record_cursor(name).put_keep_ttl(&Waiter { lease: 0, ..watcher }.encode());
+    space.record_cursor(name).put_keep_ttl(&Waiter { lease_end: 0, ..watcher }.encode());
 }
 
-impl<'a> Watch<'a> {
+impl<'a> WatchedCommand<'a> {
     fn parse(space: &Keyspace<'_>, start: u64, command: &'a [&'a [u8]]) -> Option<Self> {
         let call = Call::resolve(space, command);
         let command =
@@ -158,8 +158,7 @@ impl<'a> Watch<'a> {
         self.consumes() && (at == 0 || self.kind == Kind::Stream || !space.rules().serves_guests())
     }
 
-    /// Returns whether the command still has `$` for this stream, because its gateway has not yet found out which ID
-    /// that means.
+    /// Returns whether the ID for stream `at` is still `$`, because the gateway has not resolved it to an entry ID yet.
     fn awaits_any_entry(&self, at: usize) -> bool {
         !self.consumes() && self.call.args[self.call.args.len() - self.keys.len() + at] == b"$"
     }
@@ -201,7 +200,7 @@ impl<'a> Watch<'a> {
         let (savepoint, mut reply) = (space.state_mut().savepoint(), space.inner_reply(Vec::new()));
         let before =
             (std::mem::take(&mut space.ready_keys), space.adds_data, space.state().lookups.get());
-        (space.attempt, space.stream_positions) = (Attempt::Retry, Vec::new());
+        (space.blocking, space.stream_positions) = (Attempt::Retry, Vec::new());
         let ready_in_ms = space.unblocks_in_ms.take();
         let (outcome, _) = space
             .with_usage(KeyUsage::new(LockRole::Exempt), |space| space.call(&args, &mut reply));
@@ -217,13 +216,13 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Returns whether the watcher's client supports sharing a transaction with other blocked clients.
-pub(super) fn can_share(name: &[u8]) -> bool {
-    name.ends_with(JOINABLE.as_bytes())
+pub(super) fn can_batch(name: &[u8]) -> bool {
+    name.ends_with(JOINABLE_ID_SUFFIX.as_bytes())
 }
 
 /// Encodes the notice to a watcher that the key at `position` is reserved for it.
 fn ready_notice(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
-    let head = if space.rules().serves_guests() && can_share(name) { FIRST } else { READY };
+    let head =
+        if space.rules().serves_guests() && can_batch(name) { FIRST_WAITER } else { KEY_READY };
     [head, format!("{position}\r\n").as_bytes()].concat()
 }

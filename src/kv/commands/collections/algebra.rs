@@ -9,7 +9,7 @@ use sunstar_store::collection::Kind::{self, Set, SortedSet};
 use sunstar_store::collection::{Collection, Element};
 
 use super::elements;
-use crate::calls::arguments::{NO_KEYS_ERROR, at_least, integer, is_arg, magnitude};
+use crate::calls::arguments::{NO_KEYS_ERROR, abs_usize, at_least, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
@@ -37,7 +37,7 @@ struct WeightedSet<'a> {
 }
 
 struct SetOperation<'a> {
-    kind: Kind,
+    collection_kind: Kind,
     operator: SetOperator,
     output: OutputMode,
     sources: Vec<WeightedSet<'a>>,
@@ -50,17 +50,18 @@ struct SetOperation<'a> {
 }
 
 /// Handles `SUNION`, `SINTER`, `SDIFF`, their `STORE` and `CARD` forms, and the same for sorted sets.
-pub(super) fn combine(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn evaluate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let query = SetOperation::parse(space, args)?;
-    let mut result = Collection::new(query.kind);
+    let mut result = Collection::new(query.collection_kind);
     let count = match query.operator {
         SetOperator::Union => query.union(space, &mut result)?,
         _ => query.filter(space, &mut result)?,
     };
     if query.output == OutputMode::Members {
-        space.check_working_memory(size(result.cost().new(space.rules())) + result.size())?;
+        space
+            .check_working_memory(size(result.memory_cost().new(space.rules())) + result.size())?;
     }
-    match (query.output, query.kind) {
+    match (query.output, query.collection_kind) {
         (OutputMode::Members, Set) => return elements::reply_members(&result, reply),
         (OutputMode::Members, kind) => {
             return elements::reply_list(reply, kind, query.with_scores, count, result.iter());
@@ -74,7 +75,7 @@ pub(super) fn combine(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 
 impl<'a> SetOperation<'a> {
     fn for_command(id: Id) -> Self {
-        let kind = if matches!(id, Id::Set(_)) { Set } else { SortedSet };
+        let collection_kind = if matches!(id, Id::Set(_)) { Set } else { SortedSet };
         let (operator, output) = match id {
             Id::SUNION | Id::ZUNION => (SetOperator::Union, OutputMode::Members),
             Id::SUNIONSTORE | Id::ZUNIONSTORE => (SetOperator::Union, OutputMode::Stored),
@@ -85,11 +86,11 @@ impl<'a> SetOperation<'a> {
             _ => (SetOperator::Difference, OutputMode::Stored),
         };
         Self {
-            kind,
+            collection_kind,
             operator,
             output,
             sources: Vec::new(),
-            aggregate: sum,
+            aggregate: add_scores,
             ignores_scores: false,
             with_scores: false,
             limit: 0,
@@ -100,28 +101,28 @@ impl<'a> SetOperation<'a> {
         let mut query = Self::for_command(args.id());
         let mut words = &args[1 + usize::from(query.output == OutputMode::Stored)..];
         let count = query.take_key_count(args.command.name, &mut words)?;
-        let (keys, options) = words.split_at_checked(count).ok_or(match query.kind {
+        let (keys, options) = words.split_at_checked(count).ok_or(match query.collection_kind {
             Set => static_error("ERR Number of keys can't be greater than number of args"),
             _ => SYNTAX,
         })?;
         // Redis checks options before types for sets, and after them for sorted sets.
-        if query.kind == Set {
+        if query.collection_kind == Set {
             query.parse_options(options, space.rules())?;
         }
         let mut known = BTreeMap::new();
         for key in keys {
-            let members = space.look_up_collection(key, query.kind);
+            let members = space.look_up_collection(key, query.collection_kind);
             let members = members.or_else(|_| space.collection(key, Set))?;
             let members = Rc::clone(known.entry(key).or_insert_with(|| Rc::new(members)));
             query.sources.push(WeightedSet { members, weight: 1.0 });
             if space.rules().bounds_repeated_arguments() {
-                work::check(0)?;
+                work::check_limits(0)?;
             }
         }
         query.parse_options(options, space.rules())?;
-        // Smallest first: that is the least work, and the order in which Redis rounds sums.
+        // Sort the source sets by size: that minimises the work, and matches the order in which Redis sums scores.
         if query.operator == SetOperator::Intersection
-            || (query.operator, query.kind) == (SetOperator::Union, SortedSet)
+            || (query.operator, query.collection_kind) == (SetOperator::Union, SortedSet)
         {
             query.sources.sort_by_key(|source| source.members.len());
         }
@@ -129,14 +130,14 @@ impl<'a> SetOperation<'a> {
     }
 
     fn take_key_count(&self, name: &str, words: &mut &[&[u8]]) -> Result<usize, Failure> {
-        if self.kind == Set && self.output != OutputMode::Count {
+        if self.collection_kind == Set && self.output != OutputMode::Count {
             return Ok(words.len());
         }
         let count = words.split_off_first().expect("the arity is checked");
-        if self.kind == Set {
+        if self.collection_kind == Set {
             return at_least(1, count, NO_KEYS_ERROR);
         }
-        Some(integer(count)?).filter(|&count| count > 0).map(magnitude).ok_or_else(|| {
+        Some(parse_int(count)?).filter(|&count| count > 0).map(abs_usize).ok_or_else(|| {
             formatted(format!("ERR at least 1 input key is needed for '{name}' command"))
         })
     }
@@ -154,8 +155,8 @@ impl<'a> SetOperation<'a> {
                 let name = words.next().ok_or(SYNTAX)?.to_ascii_uppercase();
                 self.ignores_scores = name == b"COUNT";
                 self.aggregate = match &name[..] {
-                    b"SUM" => sum,
-                    b"COUNT" if rules.has_newer_options() => sum,
+                    b"SUM" => add_scores,
+                    b"COUNT" if rules.has_newer_options() => add_scores,
                     b"MIN" => f64::min,
                     b"MAX" => f64::max,
                     _ => return Err(SYNTAX),
@@ -173,7 +174,7 @@ impl<'a> SetOperation<'a> {
     }
 
     fn union(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Result<usize, Failure> {
-        work::check(self.sources.iter().map(|source| source.members.len()).sum())?;
+        work::check_limits(self.sources.iter().map(|source| source.members.len()).sum())?;
         work::check_bytes(self.sources.iter().map(|source| source.members.size()).sum())?;
         for source in &self.sources {
             for member in source.members.iter() {
@@ -200,7 +201,7 @@ impl<'a> SetOperation<'a> {
                 |score, other| {
                     lookups += 1;
                     // The error can be dropped: if the work budget is spent, the check after the fold fails too.
-                    work::check(0).ok()?;
+                    work::check_limits(0).ok()?;
                     let found = other
                         .members
                         .get(name)
@@ -212,7 +213,7 @@ impl<'a> SetOperation<'a> {
                 },
             );
             // A lookup costs a fraction of an insertion.
-            work::check(lookups / 4)?;
+            work::check_limits(lookups / 4)?;
             let Some(score) = score else { continue };
             count += 1;
             if self.output != OutputMode::Count {
@@ -238,7 +239,7 @@ fn insert_member(result: &mut Collection<'_>, member: &[u8], score: f64) {
     }
 }
 
-fn sum(one: f64, other: f64) -> f64 {
+fn add_scores(one: f64, other: f64) -> f64 {
     nan_to_zero(one + other)
 }
 

@@ -7,7 +7,7 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::{Id, cursor};
 use sunstar_store::collection::{Collection, Element, Kind};
 
-use crate::calls::arguments::{integer, is_arg, is_no_values_option, magnitude, parse_signed};
+use crate::calls::arguments::{abs_usize, is_arg, is_no_values_option, parse_int, parse_signed};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -46,7 +46,7 @@ pub(super) fn contains(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 
 /// Handles `HDEL`, `SREM` and `ZREM`.
 pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.edit(args[1], kind_of(args.id()), |collection| {
+    reply.count(space.modify(args[1], kind_of(args.id()), |collection| {
         args[2..].iter().filter(|name| collection.remove(name)).count()
     })?);
     Ok(())
@@ -70,12 +70,12 @@ pub(super) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         }
         _ => return Err(SYNTAX),
     };
-    if with_values && count > magnitude(i64::MAX / 2) {
+    if with_values && count > abs_usize(i64::MAX / 2) {
         return Err(static_error("ERR value is out of range"));
     }
     let all = space.look_up_collection(args[1], kind)?;
     let ranks = if repeats && !all.is_empty() {
-        work::check(count)?;
+        work::check_limits(count)?;
         (0..count).map(|_| space.random_below(all.len())).collect()
     } else {
         sample_ranks(space, count, all.len())?
@@ -89,7 +89,7 @@ pub(super) fn sample_ranks(
     count: usize,
     len: usize,
 ) -> Result<Vec<usize>, Failure> {
-    work::check(count.min(len))?;
+    work::check_limits(count.min(len))?;
     if count >= len {
         return Ok((0..len).collect());
     }
@@ -124,7 +124,6 @@ pub(super) fn reply_list<'a>(
     })
 }
 
-/// Replies with all members of `set`.
 pub(super) fn reply_members(set: &Collection<'_>, reply: &mut Reply) -> Outcome {
     reply.set(set.len());
     set.iter().try_for_each(|member| reply.element(member.name))
@@ -152,8 +151,8 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             continue;
         }
         match *options.split_off_first().ok_or(SYNTAX)? {
-            given if is_arg(word, "COUNT") && integer(given)? > 0 => {
-                count = magnitude(integer(given)?)
+            given if is_arg(word, "COUNT") && parse_int(given)? > 0 => {
+                count = abs_usize(parse_int(given)?)
             }
             given if is_arg(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
             _ => return Err(SYNTAX),
@@ -170,7 +169,7 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         visited >= count.min(SCAN_COUNT_MAX) || bytes >= SCAN_BYTES_MAX
     });
-    work::check(0)?;
+    work::check_limits(0)?;
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
     reply.array(found.len() * if names_only { 1 } else { 2 });
@@ -188,6 +187,6 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 
 fn parse_cursor(text: &[u8], rules: Rules) -> Result<u64, Failure> {
     work::charge_parsing(text);
-    let read = if rules.follows_redis_7_4() { cursor::read } else { cursor::read_lenient };
+    let read = if rules.follows_redis_7_4() { cursor::parse_strict } else { cursor::parse_lenient };
     read(text).ok_or(static_error("ERR invalid cursor"))
 }

@@ -4,7 +4,7 @@ use sunstar_commands::{HashCommand, Id};
 use sunstar_store::collection::Kind::Hash;
 
 use super::{elements, fields};
-use crate::calls::arguments::integer;
+use crate::calls::arguments::parse_int;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
@@ -43,7 +43,7 @@ pub(crate) const fn handler(id: HashCommand) -> Handler {
 /// Handles `HSET` and `HMSET`.
 fn hset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (pairs, []) = args[2..].as_chunks() else { return Err(wrong_arity(args[0])) };
-    let added = space.edit(args[1], Hash, |hash| {
+    let added = space.modify(args[1], Hash, |hash| {
         pairs.iter().filter(|[field, value]| hash.put(field, value)).count()
     })?;
     match args.id() {
@@ -55,7 +55,7 @@ fn hset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 fn hsetnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let is_new =
-        space.edit(args[1], Hash, |it| !it.contains(args[2]) && it.put(args[2], args[3]))?;
+        space.modify(args[1], Hash, |it| !it.contains(args[2]) && it.put(args[2], args[3]))?;
     reply.integer(is_new.into());
     Ok(())
 }
@@ -74,7 +74,7 @@ fn hget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 /// Handles `HGETDEL key FIELDS numfields field…`. As in Redis, the key's type is checked before the arguments.
 fn hgetdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.edit(args[1], Hash, |hash| {
+    space.modify(args[1], Hash, |hash| {
         let fields = fields::parse_fields(args.all)?;
         reply.array(fields.len());
         // An oversized reply is a limit error, which rolls back the removals.
@@ -107,9 +107,9 @@ fn get_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 }
 
 fn hincrby(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let by = integer(args[3])?;
-    space.edit(args[1], Hash, |hash| {
-        let held = hash.get(args[2]).map_or(Some(0), number::integer);
+    let by = parse_int(args[3])?;
+    space.modify(args[1], Hash, |hash| {
+        let held = hash.get(args[2]).map_or(Some(0), number::to_i64);
         let held = held.ok_or(static_error("ERR hash value is not an integer"))?;
         let sum = held
             .checked_add(by)
@@ -120,14 +120,14 @@ fn hincrby(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     })?
 }
 
-/// Handles `HINCRBYFLOAT`: see [`Decimal`].
+/// Handles `HINCRBYFLOAT`, using fixed-point [`Decimal`] arithmetic.
 fn hincrbyfloat(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     const NOT_FINITE_ERROR: Failure = static_error("ERR increment would produce NaN or Infinity");
     if number::is_infinite(args[3]) {
         return Err(static_error("ERR value is NaN or Infinity"));
     }
     let by = Decimal::parse(args[3]).ok_or(NOT_A_FLOAT)?;
-    space.edit(args[1], Hash, |hash| {
+    space.modify(args[1], Hash, |hash| {
         let held = hash.get(args[2]).unwrap_or(b"0");
         if number::is_infinite(held) {
             return Err(NOT_FINITE_ERROR);

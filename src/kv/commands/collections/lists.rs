@@ -6,7 +6,7 @@ use sunstar_store::collection::Kind::List;
 
 use super::{elements, pops};
 use crate::calls::arguments::{
-    End, at_least, indexes_to_ranks, integer, is_arg, magnitude, parse_signed,
+    End, abs_usize, at_least, indexes_to_ranks, is_arg, parse_int, parse_signed,
 };
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
@@ -38,7 +38,7 @@ pub(crate) const fn handler(id: ListCommand) -> Handler {
 fn push(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let creates = matches!(args.id(), Id::LPUSH | Id::RPUSH);
     let is_left = matches!(args.id(), Id::LPUSH | Id::LPUSHX);
-    reply.count(space.edit(args[1], List, |list| {
+    reply.count(space.modify(args[1], List, |list| {
         if creates || !list.is_empty() {
             for value in &args[2..] {
                 list.insert(if is_left { 0 } else { list.len() }, value);
@@ -50,7 +50,7 @@ fn push(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 }
 
 fn lrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let indexes = (integer(args[2])?, integer(args[3])?);
+    let indexes = (parse_int(args[2])?, parse_int(args[3])?);
     let list = space.look_up_collection(args[1], List)?;
     let ranks = indexes_to_ranks(indexes, list.len());
     reply.array(ranks.len());
@@ -59,17 +59,17 @@ fn lrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn lindex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let list = space.look_up_collection(args[1], List)?;
-    let rank = if list.is_empty() { None } else { rank_of(args[2], &list)? };
+    let rank = if list.is_empty() { None } else { index_to_rank(args[2], &list)? };
     reply.maybe_bulk(rank.map(|rank| list.at(rank).value));
     Ok(())
 }
 
 fn lset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.edit(args[1], List, |list| {
+    space.modify(args[1], List, |list| {
         if list.is_empty() {
             return Err(static_error("ERR no such key"));
         }
-        let rank = rank_of(args[2], list)?.ok_or(static_error("ERR index out of range"))?;
+        let rank = index_to_rank(args[2], list)?.ok_or(static_error("ERR index out of range"))?;
         list.remove_range(rank..rank + 1);
         list.insert(rank, args[3]);
         reply.ok();
@@ -77,13 +77,13 @@ fn lset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     })?
 }
 
-fn rank_of(index: &[u8], list: &Collection<'_>) -> Result<Option<usize>, Failure> {
-    integer(index).map(|index| indexes_to_ranks((index, index), list.len()).next())
+fn index_to_rank(index: &[u8], list: &Collection<'_>) -> Result<Option<usize>, Failure> {
+    parse_int(index).map(|index| indexes_to_ranks((index, index), list.len()).next())
 }
 
 fn ltrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let indexes = (integer(args[2])?, integer(args[3])?);
-    space.edit(args[1], List, |list| {
+    let indexes = (parse_int(args[2])?, parse_int(args[3])?);
+    space.modify(args[1], List, |list| {
         let kept = indexes_to_ranks(indexes, list.len());
         work::check_trim(list, kept.len())?;
         list.keep_range(kept);
@@ -94,8 +94,8 @@ fn ltrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 
 fn linsert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let is_after = End::parse(args[2], ["BEFORE", "AFTER"])? == End::Last;
-    space.edit(args[1], List, |list| {
-        match (ListSearch { count: 1, ..ListSearch::default() }).run(list, args[3])?.first() {
+    space.modify(args[1], List, |list| {
+        match (ListSearch { matches_max: 1, ..ListSearch::default() }).run(list, args[3])?.first() {
             Some(pivot) => {
                 list.insert(pivot + usize::from(is_after), args[4]);
                 reply.count(list.len());
@@ -110,10 +110,10 @@ fn lrem(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     if space.rules().follows_redis_7_4() {
         parse_signed(args[2])?;
     }
-    let count = integer(args[2])?;
+    let count = parse_int(args[2])?;
     let search =
-        ListSearch { count: magnitude(count), reverse: count < 0, ..ListSearch::default() };
-    space.edit(args[1], List, |list| {
+        ListSearch { matches_max: abs_usize(count), reverse: count < 0, ..ListSearch::default() };
+    space.modify(args[1], List, |list| {
         let mut found = search.run(list, args[3])?;
         found.sort_unstable();
         found.iter().rev().for_each(|&rank| list.remove_range(rank..rank + 1));
@@ -144,7 +144,7 @@ fn lpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
             _ => return Err(SYNTAX),
         }
     }
-    search.count = count.unwrap_or(1);
+    search.matches_max = count.unwrap_or(1);
     let found = search.run(&space.look_up_collection(args[1], List)?, args[2])?;
     if count.is_some() {
         reply.array(found.len());
@@ -157,14 +157,12 @@ fn lpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     reply.check_size()
 }
 
-/// The options of a search for a value in a list.
 #[derive(Clone, Copy, Default)]
 struct ListSearch {
     reverse: bool,
-    /// The number of initial matches to skip.
     skip_count: usize,
     /// The limits on matches found and on elements compared; 0 means unlimited.
-    count: usize,
+    matches_max: usize,
     comparisons_max: usize,
 }
 
@@ -173,7 +171,7 @@ impl ListSearch {
         let (mut found, len) = (Vec::new(), list.len());
         let compared = if self.comparisons_max == 0 { len } else { self.comparisons_max };
         for (step, element) in list.walk(0..len, self.reverse).take(compared).enumerate() {
-            work::check(found.len() + step / work::LIST_SEARCH_COST_DIVISOR)?;
+            work::check_limits(found.len() + step / work::LIST_SEARCH_COST_DIVISOR)?;
             if element.value != value {
                 continue;
             }
@@ -182,7 +180,7 @@ impl ListSearch {
                 continue;
             }
             found.push(if self.reverse { len - 1 - step } else { step });
-            if found.len() == self.count {
+            if found.len() == self.matches_max {
                 break;
             }
         }

@@ -8,22 +8,22 @@ use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::{self, List, SortedSet};
 
 use super::elements;
-use crate::calls::arguments::{End, NO_KEYS_ERROR, at_least, is_arg, pop_count};
+use crate::calls::arguments::{End, NO_KEYS_ERROR, at_least, is_arg, parse_pop_count};
 use crate::calls::failure::{Failure, SYNTAX, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait};
 use crate::calls::{Args, Outcome, float};
 
-const SIDES: [&str; 2] = ["LEFT", "RIGHT"];
+const LIST_END_KEYWORDS: [&str; 2] = ["LEFT", "RIGHT"];
 
 /// Handles `LPOP` and `RPOP`.
 pub(super) fn pop_list(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if args.len() > 3 {
         return Err(wrong_arity(args[0]));
     }
-    let (end, count) = (End::last_if(args.id() == Id::RPOP), pop_count(&args[2..])?);
-    space.edit(args[1], List, |list| {
+    let (end, count) = (End::last_if(args.id() == Id::RPOP), parse_pop_count(&args[2..])?);
+    space.modify(args[1], List, |list| {
         match (count, list.len()) {
             (None, 0) => reply.null(),
             (Some(_), 0) => reply.null_array(),
@@ -40,8 +40,8 @@ pub(super) fn pop_sorted_set(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (end, count) = (End::last_if(args.id() == Id::ZPOPMAX), pop_count(&args[2..])?);
-    space.edit(args[1], SortedSet, |set| {
+    let (end, count) = (End::last_if(args.id() == Id::ZPOPMAX), parse_pop_count(&args[2..])?);
+    space.modify(args[1], SortedSet, |set| {
         match count {
             Some(count) => reply.pairs(count.min(set.len())),
             None => reply.array(2 * set.len().min(1)),
@@ -61,13 +61,13 @@ pub(super) fn blocking_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     };
     reply.array(if kind == List { 2 } else { 3 });
     reply.bulk(key);
-    space.edit(key, kind, |collection| pop_into(collection, end, None, reply))?
+    space.modify(key, kind, |collection| pop_into(collection, end, None, reply))?
 }
 
 /// Handles `LMPOP`, `BLMPOP`, `ZMPOP` and `BZMPOP`.
 pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let kind = elements::kind_of(args.id());
-    let ends = if kind == List { SIDES } else { ["MIN", "MAX"] };
+    let ends = if kind == List { LIST_END_KEYWORDS } else { ["MIN", "MAX"] };
     let (timeout, rest) = if args.command.has(Flags::BLOCKING) {
         (Some(args[1]), &args[2..])
     } else {
@@ -90,7 +90,7 @@ pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     };
     reply.array(2);
     reply.bulk(key);
-    space.edit(key, kind, |collection| {
+    space.modify(key, kind, |collection| {
         let count = count.unwrap_or(1).min(collection.len());
         reply.array(count);
         pop_into(collection, end, Some(count), reply)
@@ -100,12 +100,14 @@ pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
 /// Handles `LMOVE`, `BLMOVE`, `RPOPLPUSH` and `BRPOPLPUSH`.
 pub(super) fn lmove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to) = match args[3..] {
-        [from, to, ..] => (End::parse(from, SIDES)?, End::parse(to, SIDES)?),
+        [from, to, ..] => {
+            (End::parse(from, LIST_END_KEYWORDS)?, End::parse(to, LIST_END_KEYWORDS)?)
+        }
         _ => (End::Last, End::First),
     };
     let timeout = args.last().copied().filter(|_| args.command.has(Flags::BLOCKING));
     if first_nonempty_key(space, List, &args[1..2], timeout)?.is_none() {
-        match space.attempt {
+        match space.blocking {
             Attempt::Last => reply.null_array(),
             _ => reply.null(),
         }
@@ -115,9 +117,9 @@ pub(super) fn lmove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let mut rank = from.rank_range(1, list.len()).start;
     let value = list.at(rank).value.to_vec();
     // Pushing first checks the destination's type, and preserves the TTL when a one-element list is rotated.
-    space.edit(args[2], List, |list| list.insert(to.rank_range(0, list.len()).start, &value))?;
+    space.modify(args[2], List, |list| list.insert(to.rank_range(0, list.len()).start, &value))?;
     rank += usize::from(args[1] == args[2] && to == End::First);
-    space.edit(args[1], List, |list| list.remove_range(rank..rank + 1))?;
+    space.modify(args[1], List, |list| list.remove_range(rank..rank + 1))?;
     reply.bulk(&value);
     Ok(())
 }
@@ -144,7 +146,6 @@ fn pop_into(
     Ok(())
 }
 
-/// Returns the first of `keys` that has an element.
 fn first_nonempty_key<'k>(
     space: &Keyspace<'_>,
     kind: Kind,
@@ -155,14 +156,14 @@ fn first_nonempty_key<'k>(
     for key in keys {
         match space.collection(key, kind) {
             Ok(found) if !found.is_empty() => return Ok(Some(key)),
-            // A client that already waits is not woken by a value of another type.
-            Err(failure) if matches!(space.attempt, Attempt::NoWait | Attempt::First) => {
+            // A wrong type is an error only at first: a client that is already blocked keeps waiting.
+            Err(failure) if matches!(space.blocking, Attempt::NoWait | Attempt::First) => {
                 return Err(failure);
             }
             _ => {}
         }
     }
-    match (deadline, space.attempt) {
+    match (deadline, space.blocking) {
         (Some(deadline), Attempt::First | Attempt::Retry) => Err(Failure::WouldBlock(Box::new(
             Wait::new(space.scope.database, kind, keys, deadline),
         ))),
@@ -183,7 +184,7 @@ pub(crate) fn deadline_after(millis: i64, now: i64) -> Result<u64, Failure> {
     match millis {
         ..0 => Err(static_error("ERR timeout is negative")),
         0 => Ok(u64::MAX),
-        // `now` is rounded down, and no wait may end early.
+        // Compensate for `now` being rounded down, so that a blocking command never times out early.
         millis => millis
             .checked_add(now + 1)
             .map(i64::cast_unsigned)

@@ -7,7 +7,7 @@ use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::SortedSet;
 
 use super::elements;
-use crate::calls::arguments::{self, End, integer, is_arg};
+use crate::calls::arguments::{self, End, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -32,7 +32,6 @@ enum Endpoint<'a> {
     Lex(&'a [u8], bool),
 }
 
-/// The parsed arguments of a command of the `ZRANGE` family.
 struct RangeQuery<'a> {
     interval: Interval<'a>,
     reverse: bool,
@@ -42,8 +41,8 @@ struct RangeQuery<'a> {
 }
 
 /// Handles `ZRANGE`, and its older forms such as `ZREVRANGEBYSCORE`.
-pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let query = RangeQuery::read(args.id(), &args[2..])?;
+pub(super) fn zrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let query = RangeQuery::parse(args.id(), &args[2..])?;
     let set = space.look_up_collection(args[1], SortedSet)?;
     let ranks = query.ranks(&set);
     elements::reply_list(
@@ -56,7 +55,7 @@ pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 }
 
 pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let query = RangeQuery::read(args.id(), &args[3..])?;
+    let query = RangeQuery::parse(args.id(), &args[3..])?;
     let set = space.look_up_collection(args[2], SortedSet)?;
     let (ranks, mut result) = (query.ranks(&set), Collection::new(SortedSet));
     work::check_elements(&set, ranks.len())?;
@@ -70,7 +69,7 @@ pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
 }
 
 /// Handles `ZCOUNT` and `ZLEXCOUNT`.
-pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn zcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let by = if args.id() == Id::ZCOUNT { By::Score } else { By::Lex };
     let interval = Interval::parse(by, [args[2], args[3]])?;
     reply.count(interval.ranks(&space.look_up_collection(args[1], SortedSet)?).len());
@@ -78,9 +77,9 @@ pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 }
 
 /// Handles `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
-pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn zremrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let interval = Interval::parse(By::for_command(args.id()), [args[2], args[3]])?;
-    space.edit(args[1], SortedSet, |set| {
+    space.modify(args[1], SortedSet, |set| {
         let ranks = interval.ranks(set);
         work::check_trim(set, ranks.len())?;
         reply.count(ranks.len());
@@ -101,7 +100,7 @@ impl By {
 
 impl<'a> RangeQuery<'a> {
     /// Parses a query. `words`: both ends, then the options.
-    fn read(id: Id, words: &[&'a [u8]]) -> Result<Self, Failure> {
+    fn parse(id: Id, words: &[&'a [u8]]) -> Result<Self, Failure> {
         let is_general = matches!(id, Id::ZRANGE | Id::ZRANGESTORE);
         let mut by = By::for_command(id);
         let mut reverse = matches!(id, Id::ZREVRANGE | Id::ZREVRANGEBYSCORE | Id::ZREVRANGEBYLEX);
@@ -109,7 +108,7 @@ impl<'a> RangeQuery<'a> {
         while let Some(word) = options.split_off_first() {
             match options {
                 [offset, count, rest @ ..] if is_arg(word, "LIMIT") => {
-                    (limit, options) = ((integer(offset)?, integer(count)?), rest);
+                    (limit, options) = ((parse_int(offset)?, parse_int(count)?), rest);
                 }
                 _ if is_arg(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
                 _ if is_arg(word, "REV") && is_general && !reverse => reverse = true,
@@ -156,7 +155,7 @@ impl<'a> RangeQuery<'a> {
 impl<'a> Interval<'a> {
     fn parse(by: By, [min, max]: [&'a [u8]; 2]) -> Result<Self, Failure> {
         Ok(match by {
-            By::Rank => Self::Indexes(integer(min)?, integer(max)?),
+            By::Rank => Self::Indexes(parse_int(min)?, parse_int(max)?),
             By::Score => {
                 Self::Between(Endpoint::parse_score(min, false)?, Endpoint::parse_score(max, true)?)
             }
@@ -200,8 +199,8 @@ impl<'a> Endpoint<'a> {
     fn rank(&self, set: &Collection<'_>) -> usize {
         match *self {
             Self::End(end) => end.rank_range(0, set.len()).start,
-            Self::Score(score, false) => set.count_below(score),
-            Self::Score(score, true) => set.count_up_to(score),
+            Self::Score(score, false) => set.count_below_score(score),
+            Self::Score(score, true) => set.count_up_to_score(score),
             // The search compares only names, so it also works when scores differ but ascend with the names.
             Self::Lex(name, is_after) => {
                 let mut open = 0..set.len();

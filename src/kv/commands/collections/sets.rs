@@ -4,7 +4,7 @@ use sunstar_commands::SetCommand;
 use sunstar_store::collection::Kind::Set;
 
 use super::{algebra, elements};
-use crate::calls::arguments::pop_count;
+use crate::calls::arguments::parse_pop_count;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome};
@@ -19,7 +19,7 @@ pub(crate) const fn handler(id: SetCommand) -> Handler {
         | SetCommand::SINTERCARD
         | SetCommand::SINTERSTORE
         | SetCommand::SUNION
-        | SetCommand::SUNIONSTORE => algebra::combine,
+        | SetCommand::SUNIONSTORE => algebra::evaluate,
         SetCommand::SISMEMBER | SetCommand::SMISMEMBER => elements::contains,
         SetCommand::SMEMBERS => smembers,
         SetCommand::SMOVE => smove,
@@ -31,7 +31,9 @@ pub(crate) const fn handler(id: SetCommand) -> Handler {
 }
 
 fn sadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.edit(args[1], Set, |set| args[2..].iter().filter(|it| set.add(it)).count())?);
+    reply.count(
+        space.modify(args[1], Set, |set| args[2..].iter().filter(|it| set.add(it)).count())?,
+    );
     Ok(())
 }
 
@@ -46,15 +48,15 @@ fn smove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     }
     let is_member = space.collection(from, Set)?.contains(member);
     if is_member && from != to {
-        space.edit(from, Set, |set| set.remove(member))?;
-        space.edit(to, Set, |set| set.add(member))?;
+        space.modify(from, Set, |set| set.remove(member))?;
+        space.modify(to, Set, |set| set.add(member))?;
     }
     reply.integer(is_member.into());
     Ok(())
 }
 
 fn spop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let count = pop_count(&args[2..])?;
+    let count = parse_pop_count(&args[2..])?;
     let set = space.collection(args[1], Set)?;
     let mut ranks = elements::sample_ranks(space, count.unwrap_or(1), set.len())?;
     if count.is_some() {
@@ -64,5 +66,6 @@ fn spop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     }
     ranks.iter().try_for_each(|&rank| reply.element(set.at(rank).name))?;
     ranks.sort_unstable();
-    space.edit(args[1], Set, |set| ranks.iter().rev().for_each(|&at| set.remove_range(at..at + 1)))
+    space
+        .modify(args[1], Set, |set| ranks.iter().rev().for_each(|&at| set.remove_range(at..at + 1)))
 }

@@ -14,17 +14,17 @@ pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
     match id {
         SortedSetCommand::BZMPOP | SortedSetCommand::ZMPOP => pops::multi_pop,
         SortedSetCommand::BZPOPMAX | SortedSetCommand::BZPOPMIN => pops::blocking_pop,
-        SortedSetCommand::ZADD | SortedSetCommand::ZINCRBY => add,
+        SortedSetCommand::ZADD | SortedSetCommand::ZINCRBY => zadd,
         SortedSetCommand::ZCARD => elements::length,
-        SortedSetCommand::ZCOUNT | SortedSetCommand::ZLEXCOUNT => ranges::count,
+        SortedSetCommand::ZCOUNT | SortedSetCommand::ZLEXCOUNT => ranges::zcount,
         SortedSetCommand::ZDIFF
         | SortedSetCommand::ZDIFFSTORE
         | SortedSetCommand::ZINTER
         | SortedSetCommand::ZINTERCARD
         | SortedSetCommand::ZINTERSTORE
         | SortedSetCommand::ZUNION
-        | SortedSetCommand::ZUNIONSTORE => algebra::combine,
-        SortedSetCommand::ZMSCORE | SortedSetCommand::ZSCORE => score,
+        | SortedSetCommand::ZUNIONSTORE => algebra::evaluate,
+        SortedSetCommand::ZMSCORE | SortedSetCommand::ZSCORE => zscore,
         SortedSetCommand::ZPOPMAX | SortedSetCommand::ZPOPMIN => pops::pop_sorted_set,
         SortedSetCommand::ZRANDMEMBER => elements::random,
         SortedSetCommand::ZRANGE
@@ -32,18 +32,17 @@ pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
         | SortedSetCommand::ZRANGEBYSCORE
         | SortedSetCommand::ZREVRANGE
         | SortedSetCommand::ZREVRANGEBYLEX
-        | SortedSetCommand::ZREVRANGEBYSCORE => ranges::range,
+        | SortedSetCommand::ZREVRANGEBYSCORE => ranges::zrange,
         SortedSetCommand::ZRANGESTORE => ranges::zrangestore,
-        SortedSetCommand::ZRANK | SortedSetCommand::ZREVRANK => rank,
+        SortedSetCommand::ZRANK | SortedSetCommand::ZREVRANK => zrank,
         SortedSetCommand::ZREM => elements::remove,
         SortedSetCommand::ZREMRANGEBYLEX
         | SortedSetCommand::ZREMRANGEBYRANK
-        | SortedSetCommand::ZREMRANGEBYSCORE => ranges::remove,
+        | SortedSetCommand::ZREMRANGEBYSCORE => ranges::zremrange,
         SortedSetCommand::ZSCAN => elements::scan,
     }
 }
 
-/// The options of `ZADD`.
 #[derive(Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
 struct ZaddOptions {
@@ -52,13 +51,13 @@ struct ZaddOptions {
     only_greater: bool,
     only_less: bool,
     counts_changed: bool,
-    increments: bool,
+    is_increment: bool,
 }
 
 /// Handles `ZADD` and `ZINCRBY`.
-pub(crate) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn zadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let mut options =
-        ZaddOptions { increments: args.id() == Id::ZINCRBY, ..ZaddOptions::default() };
+        ZaddOptions { is_increment: args.id() == Id::ZINCRBY, ..ZaddOptions::default() };
     let words = args[2..].iter().take_while(|word| options.parse_flag(word)).count();
     let (pairs @ [[first, _], further @ ..], []) = args[2 + words..].as_chunks() else {
         return Err(SYNTAX);
@@ -69,7 +68,7 @@ pub(crate) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let further: Option<Vec<f64>> =
         further.iter().map(|[score, _]| float::parse_strict(score)).collect();
     let scores = std::iter::once(first).chain(further.ok_or(NOT_A_FLOAT)?);
-    space.edit(args[1], SortedSet, |set| {
+    space.modify(args[1], SortedSet, |set| {
         let (mut count, mut new) = (0, None);
         for ([_, member], given) in pairs.iter().zip(scores) {
             let old = set.score(member);
@@ -79,7 +78,7 @@ pub(crate) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
                 count += usize::from(old.is_none() || options.counts_changed);
             }
         }
-        if options.increments {
+        if options.is_increment {
             reply.maybe_double(new);
         } else {
             reply.count(count);
@@ -97,7 +96,7 @@ impl ZaddOptions {
             ("GT", &mut self.only_greater),
             ("LT", &mut self.only_less),
             ("CH", &mut self.counts_changed),
-            ("INCR", &mut self.increments),
+            ("INCR", &mut self.is_increment),
         ];
         flags
             .into_iter()
@@ -115,7 +114,7 @@ impl ZaddOptions {
                 "ERR GT, LT, and/or NX options at the same time are not compatible",
             ));
         }
-        if self.increments && pairs > 1 {
+        if self.is_increment && pairs > 1 {
             return Err(static_error("ERR INCR option supports a single increment-element pair"));
         }
         Ok(())
@@ -124,7 +123,7 @@ impl ZaddOptions {
     /// Returns the member's new score, unless an option rules it out.
     fn new_score(self, old: Option<f64>, given: f64) -> Result<Option<f64>, Failure> {
         let Some(old) = old else { return Ok((!self.only_present).then_some(given)) };
-        let new = if self.increments { old + given } else { given };
+        let new = if self.is_increment { old + given } else { given };
         if self.only_new || self.only_greater && new <= old || self.only_less && new >= old {
             return Ok(None);
         }
@@ -137,7 +136,7 @@ impl ZaddOptions {
 }
 
 /// Handles `ZSCORE` and `ZMSCORE`.
-fn score(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn zscore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let set = space.look_up_collection(args[1], SortedSet)?;
     if args.id() == Id::ZMSCORE {
         reply.array(args.len() - 2);
@@ -149,7 +148,7 @@ fn score(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 }
 
 /// Handles `ZRANK` and `ZREVRANK`.
-fn rank(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn zrank(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let with_score = match args[3..] {
         [] => false,
         [word] if is_arg(word, "WITHSCORE") => true,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use sunstar_commands::Id;
 
 use super::scratch_tables::run_on;
-use super::whole_values::{fetch, store};
+use super::whole_values::{fetch_dump, store};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
@@ -36,8 +36,8 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     }
     run_on(space, &mut state, |copies| copies.dispatch(args, reply))?;
     for key in BTreeSet::from_iter(targets) {
-        let value = run_on(space, &mut state, |copies| fetch(copies.set_slot(key), key))?;
-        space.with_working_memory(size(state.tables.bytes()), |space| {
+        let value = run_on(space, &mut state, |copies| fetch_dump(copies.set_slot(key), key))?;
+        space.with_working_memory(size(state.tables.memory()), |space| {
             store(space, key, value.flatten().as_ref())
         })?;
     }
@@ -52,10 +52,12 @@ fn copy_to_scratch(
 ) -> Result<bool, Failure> {
     let mut has_all = true;
     for key in keys {
-        match space.with_working_memory(size(state.tables.bytes()), |space| fetch(space, key))? {
+        match space
+            .with_working_memory(size(state.tables.memory()), |space| fetch_dump(space, key))?
+        {
             Some(Some(value)) if has_all => {
                 run_on(space, state, |copies| store(copies.set_slot(key), key, Some(&value)))?;
-                space.check_memory(size(state.tables.bytes()))?;
+                space.check_memory(size(state.tables.memory()))?;
             }
             value => has_all &= value.is_some(),
         }

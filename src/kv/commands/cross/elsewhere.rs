@@ -8,8 +8,8 @@ use sunstar_base::Slot;
 use sunstar_commands::Id;
 
 use super::guesses::placeholder_reply;
-use super::replies::{body_of, parse_bulk, parse_int};
-use super::requests::{route, route_at};
+use super::replies::{parse_bulk, parse_int, skip_line};
+use super::requests::{route, run_in_slot_of};
 use super::scratch_tables::check_syntax;
 use super::transfers::ADD_ELEMENT_REQUEST;
 use super::{combining, whole_values};
@@ -77,9 +77,9 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         return sort::sort(space, args, reply);
     }
     // The commands that replace the `SORT` send their own keyspace events.
-    let touches = space.tables_mut().recorder_mut().replace_changes(None);
+    let touches = space.tables_mut().events_mut().replace_changes(None);
     let outcome = run(space, args, reply);
-    space.tables_mut().recorder_mut().replace_changes(touches);
+    space.tables_mut().events_mut().replace_changes(touches);
     outcome
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn is_watched_key_unchanged(
     sign: &[u8],
 ) -> Result<bool, Failure> {
     let response =
-        space.in_database(0, |space| route_at(space, key, &[b"EXEC", b"1", key, sign]))?;
+        space.in_database(0, |space| run_in_slot_of(space, key, &[b"EXEC", b"1", key, sign]))?;
     Ok(response.is_none_or(|response| response.starts_with(b"*")))
 }
 
@@ -118,7 +118,7 @@ fn forward_to_slot(
     rest: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let response = route_at(space, key, &[&[&uppercase_name(args)[..]], rest].concat())?;
+    let response = run_in_slot_of(space, key, &[&[&uppercase_name(args)[..]], rest].concat())?;
     reply.push_raw(response.as_deref().unwrap_or_else(|| placeholder_reply(args.id())));
     Ok(())
 }
@@ -136,7 +136,7 @@ fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     reply.array(args.len() - 1);
     for key in &args[1..] {
         match route(space, &[b"MGET", key])? {
-            Some(response) => reply.push_raw(body_of(&response)),
+            Some(response) => reply.push_raw(skip_line(&response)),
             None => reply.null(),
         }
         space.check_working_memory(reply.copied_bytes())?;
@@ -206,7 +206,7 @@ fn add_moved_element(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3])
         return route(space, &[name, key, element]).map(drop);
     }
     if Slot::of_key(key) != space.slot {
-        return route_at(space, key, &[ADD_ELEMENT_REQUEST, name, key, element]).map(drop);
+        return run_in_slot_of(space, key, &[ADD_ELEMENT_REQUEST, name, key, element]).map(drop);
     }
     let brings_data = space.adds_data;
     let response = route(space, &[name, key, element]);
@@ -249,7 +249,7 @@ fn should_pop_from(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Resu
     }
     let name = if matches!(args.id(), Id::SortedSet(_)) { "zset" } else { "list" };
     Ok(has_type(space, key, name)?
-        .is_some_and(|is_right| is_right || space.attempt != Attempt::Last))
+        .is_some_and(|is_right| is_right || space.blocking != Attempt::Last))
 }
 
 fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -261,20 +261,20 @@ fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
     let (options, streams) = args[1..].split_at(args.len() - 1 - 2 * count);
     let (mut found, mut bytes) = (Vec::new(), 0);
     for (&key, &id) in streams.iter().zip(&streams[count..]) {
-        let response = match route_at(
+        let response = match run_in_slot_of(
             space,
             key,
             &[&[&uppercase_name(args)[..]], options, &[key, id]].concat(),
         ) {
             // After blocking, the only possible new error is a wrong type, and the reader skips such keys.
-            Err(Failure::Error(_)) if space.attempt == Attempt::Last && args.id() == Id::XREAD => {
+            Err(Failure::Error(_)) if space.blocking == Attempt::Last && args.id() == Id::XREAD => {
                 None
             }
             response => response?,
         };
         bytes += response.as_ref().map_or(0, Vec::len);
         space.check_working_memory(2 * bytes)?;
-        found.extend(response.filter(|response| !body_of(response).is_empty()));
+        found.extend(response.filter(|response| !skip_line(response).is_empty()));
     }
     if found.is_empty() {
         reply.null_array();
@@ -282,7 +282,7 @@ fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
         reply.nested_map(found.len());
     }
     for response in &found {
-        reply.push_raw(body_of(response));
+        reply.push_raw(skip_line(response));
     }
     reply.check_size()
 }

@@ -1,10 +1,10 @@
-//! Runs a command on the whole keyspace within a transaction across groups: each range of slots is asked, and their replies are merged.
+//! Runs a keyspace-wide command in a cross-group transaction: sends it to each slot range and merges the replies.
 
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Id};
 
-use super::replies::{body_of, parse_bulk, parse_int};
-use super::requests::{Response, request};
+use super::replies::{parse_bulk, parse_int, skip_line};
+use super::requests::{Response, request_from_slot};
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, MALFORMED, SYNTAX, static_limit};
 use crate::calls::keyspace::Keyspace;
@@ -17,7 +17,7 @@ pub(crate) fn handle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let all = &args.all[1..];
     let command = Command::named(all[0]).filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
     // For compatibility, the arguments of a flush from a script are not validated.
-    let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.range.is_none();
+    let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.slot_range.is_none();
     match all {
         [_, _, _, ..] if is_checked => Err(SYNTAX),
         [_, mode] if is_checked && !is_arg(mode, "ASYNC") && !is_arg(mode, "SYNC") => Err(SYNTAX),
@@ -27,10 +27,13 @@ pub(crate) fn handle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 
 /// Executes a keyspace-wide command locally or, in a cross-group transaction, on every slot range.
 pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if space.remote.is_some() && space.range.is_none() && keyspace::handler(args.id()).is_some() {
+    if space.remote.is_some()
+        && space.slot_range.is_none()
+        && keyspace::handler(args.id()).is_some()
+    {
         run_on_all_ranges(space, args, reply)
     } else {
-        keyspace::run(space, args, reply)
+        keyspace::run_command(space, args, reply)
     }
 }
 
@@ -44,20 +47,19 @@ fn run_on_all_ranges(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     if args.id() == Id::SCAN {
         let cursor = u16::try_from(slots::parse_cursor(args[1])?).ok().and_then(Slot::new);
         let response =
-            run_at(space, cursor.map_or(space.slot, |slot| ranges.first_of(slot)), args)?;
+            run_range(space, cursor.map_or(space.slot, |slot| ranges.first_of(slot)), args)?;
         reply.push_raw(response.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
         return reply.check_size();
     }
     // The primary slot comes first: if the command is malformed, no other slot is asked.
     let (primary, mut replies) = (space.slot, Vec::new());
     for first in [primary].into_iter().chain(ranges.firsts().filter(|&first| first != primary)) {
-        replies.extend(run_at(space, first, args)?);
+        replies.extend(run_range(space, first, args)?);
     }
-    merge(space, args.id(), &replies, reply)
+    merge_range_replies(space, args.id(), &replies, reply)
 }
 
-/// Merges the replies of all ranges into one.
-pub(crate) fn merge(
+pub(crate) fn merge_range_replies(
     space: &Keyspace<'_>,
     id: Id,
     replies: &[Vec<u8>],
@@ -69,7 +71,7 @@ pub(crate) fn merge(
         Id::KEYS => {
             reply.array(sum());
             for response in replies {
-                reply.push_raw(body_of(response));
+                reply.push_raw(skip_line(response));
             }
         }
         Id::RANDOMKEY => {
@@ -81,19 +83,18 @@ pub(crate) fn merge(
     reply.check_size()
 }
 
-/// Executes the command on the slot range that starts at `first`.
-fn run_at(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Response, Failure> {
+fn run_range(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Response, Failure> {
     if first != space.slot {
-        return request(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
+        return request_from_slot(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
     }
     let mut reply = space.inner_reply(Vec::new());
-    space.range = Some(first..=first);
-    let outcome = keyspace::run(space, args, &mut reply);
-    space.range = None;
+    space.slot_range = Some(first..=first);
+    let outcome = keyspace::run_command(space, args, &mut reply);
+    space.slot_range = None;
     outcome.map(|()| Some(reply.into_bytes()))
 }
 
 /// Returns the value of an integer reply, or the length of an array reply.
 fn parse_count(response: &[u8]) -> usize {
-    usize::try_from(parse_int(&response[..response.len() - body_of(response).len()])).unwrap_or(0)
+    usize::try_from(parse_int(&response[..response.len() - skip_line(response).len()])).unwrap_or(0)
 }

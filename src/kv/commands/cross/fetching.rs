@@ -1,14 +1,13 @@
 //! Prefetches the keys of a multi-slot transaction step into the CPU cache, in batches, before its commands run.
 
 use sunstar_base::Slot;
-use sunstar_store::slots::{BATCH, Intent, SlotTables, prefetch_keys};
+use sunstar_store::slots::{Access, BATCH, SlotTables, prefetch_keys};
 use sunstar_store::table::{Location, Name};
 
-use super::prepared::Writes;
+use super::prepared::WriteSet;
 use crate::calls::named_keys::visit_keys;
 use crate::calls::words::Arguments;
 
-/// A batch of keys to prefetch into the CPU cache.
 struct Prefetcher<'a> {
     tables: &'a SlotTables,
     keys: [Location; BATCH],
@@ -22,7 +21,6 @@ pub(super) fn prefetch_call(tables: &SlotTables, call: &[&[u8]]) {
     fetcher.flush();
 }
 
-/// Prefetches the keys of the requests to be prepared.
 pub(super) fn prefetch_requests(tables: &SlotTables, requests: &[&[u8]]) {
     let mut fetcher = Prefetcher::new(tables);
     for request in requests {
@@ -36,10 +34,10 @@ pub(super) fn prefetch_requests(tables: &SlotTables, requests: &[&[u8]]) {
 /// Prefetches the first key of each per-slot section of a prepare record. A multi-slot step stores one write per section.
 pub(super) fn prefetch_slot_writes<'p>(
     tables: &SlotTables,
-    parts: impl Iterator<Item = Writes<'p>>,
+    parts: impl Iterator<Item = WriteSet<'p>>,
 ) {
     let mut fetcher = Prefetcher::new(tables);
-    for Writes { slot, writes, .. } in parts {
+    for WriteSet { slot, writes, .. } in parts {
         fetcher.add(Location::guess(slot, writes.get(size_of::<u32>()..).unwrap_or_default()));
     }
     fetcher.flush();
@@ -68,7 +66,7 @@ impl<'a> Prefetcher<'a> {
     fn flush(&mut self) {
         // Prefetching a single key gains nothing, because there are no cache misses to overlap.
         if self.count > 1 {
-            prefetch_keys(self.tables, &self.keys[..self.count], Intent::Write);
+            prefetch_keys(self.tables, &self.keys[..self.count], Access::Write);
         }
         self.count = 0;
     }

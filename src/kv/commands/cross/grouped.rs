@@ -8,11 +8,11 @@ use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
-use sunstar_commands::script_notes::MONITORED;
+use sunstar_commands::script_notes::MONITOR_FLAG;
 use sunstar_meter as meter;
 
 use super::elsewhere::is_nonlocal_sort;
-use super::prepared::{ExecutionContext, RANDOM_STRIDE_BITS, Writes};
+use super::prepared::{ExecutionContext, RANDOM_STRIDE_BITS, WriteSet};
 use super::requests::request_verbatim;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
@@ -42,7 +42,7 @@ pub(crate) fn run_step<T>(
     }));
     // The gateway's keyless dry run has its own, smaller work limit.
     if !space.remote.as_ref().is_some_and(|remote| remote.is_dry_run) {
-        work::begin(space.work_max() / WORK_LIMIT_DIVISOR, work::policy_for(space.rules()));
+        work::start_meter(space.work_max() / WORK_LIMIT_DIVISOR, work::policy_for(space.rules()));
     }
     let result = step(space);
     if meter::is_exhausted() {
@@ -94,7 +94,7 @@ fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 }
 
 fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if space.is_scripted {
+    if space.is_in_script {
         run_for_script(space, args, reply)
     } else if !is_script(args.id()) || !args.command.arity_ok(args.len()) {
         run_command(space, args, reply)
@@ -114,7 +114,7 @@ fn delegate_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let keeper_of = |slot| keepers.and_then(|it| it.delegate_of(slot));
     let mut slots = args.keys().map(Slot::of_key);
     let slot = slots.next().filter(|&first| slots.all(|it| keeper_of(it) == keeper_of(first)));
-    let is_monitored = args[1].split(|&byte| byte == b' ').any(|word| word == MONITORED);
+    let is_monitored = args[1].split(|&byte| byte == b' ').any(|word| word == MONITOR_FLAG);
     let Some(slot) = slot.filter(|_| !is_monitored) else { return Err(space.abort_step()) };
     match request_verbatim(space, slot, args.all)? {
         Some(response) => reply.push_raw(&response),
@@ -123,7 +123,6 @@ fn delegate_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// Executes one of a script's commands.
 fn run_for_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
         Id::TIME => {
@@ -164,9 +163,9 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let scope = Scope::of(space.scope.database);
     space.in_scope(slot, scope, |space| {
         // Clear the script flag so that the write behaves as at commit, where it is replayed without the script.
-        space.is_scripted = false;
+        space.is_in_script = false;
         let outcome = run_command(space, args, reply);
-        space.is_scripted = true;
+        space.is_in_script = true;
         outcome?;
         let prepares = space.key_usage.group_step.as_ref().is_some_and(|it| it.writes.is_some());
         if !prepares || is_planted(PlantedBug::ScriptWritesNotPrepared) {
@@ -194,6 +193,6 @@ fn record_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome
     if parts.len() + write.len() > PREPARE_BYTES_MAX {
         return Err(space.abort_step());
     }
-    Writes::encode_single(slot, context, ordinal, write, parts);
+    WriteSet::encode_single(slot, context, ordinal, write, parts);
     Ok(())
 }

@@ -52,8 +52,8 @@ fn waits_for_lock(space: &Keyspace<'_>) -> bool {
         && tables.accessible_locked_slot().is_none()
 }
 
-/// Runs a `LOCAL` call that is a read, or a write that the caller undoes if need be. Returns whether the call has to run
-/// across groups instead.
+/// Tries to run a call within this group alone. Returns whether it needs a cross-group transaction instead, in which
+/// case the caller must undo its writes.
 pub(crate) fn try_locally(
     space: &mut Keyspace<'_>,
     call: Call<'_>,

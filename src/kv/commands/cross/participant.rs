@@ -6,15 +6,15 @@ use std::ops::Range;
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_commands::{Flags, Id};
-use sunstar_meter::Policy;
+use sunstar_meter::MeterPolicy;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_txn::encoding::take_argument;
-use sunstar_txn::envelope::Extent;
+use sunstar_txn::envelope::SlotExtent;
 use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{reject, write_answer};
-use super::prepared::{ExecutionContext, Prepared, RANDOM_STRIDE_BITS, Writes};
-use super::proposal::{Refusal, TxnStep, validity_window};
+use super::prepared::{ExecutionContext, PrepareRecord, RANDOM_STRIDE_BITS, WriteSet};
+use super::proposal::{Rejection, TxnStep, validity_window};
 use super::{fetching, grouped, legacy, transfers};
 use crate::api::allowance::Budget;
 use crate::calls::call::Call;
@@ -35,10 +35,10 @@ pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     proposal: &TxnStep,
     requests: &[u8],
-    extent: Extent,
+    extent: SlotExtent,
     reply: &mut Reply,
 ) -> Outcome {
-    if matches!(extent, Extent::Range(last) if (space.slot..=last).contains(&proposal.transaction.home))
+    if matches!(extent, SlotExtent::Range(last) if (space.slot..=last).contains(&proposal.transaction.home))
     {
         return Err(MALFORMED);
     }
@@ -50,18 +50,18 @@ pub(crate) fn prepare(
 pub(crate) fn begin(
     space: &mut Keyspace<'_>,
     proposal: &TxnStep,
-    extent: Extent,
+    extent: SlotExtent,
     reply: &mut Reply,
-) -> Result<Option<Prepared>, Failure> {
+) -> Result<Option<PrepareRecord>, Failure> {
     match extent {
-        Extent::Slot => {}
-        Extent::Range(last) if last >= space.slot => {
+        SlotExtent::Slot => {}
+        SlotExtent::Range(last) if last >= space.slot => {
             return begin_range_prepare(space, proposal, last, reply);
         }
         _ => return Err(MALFORMED),
     }
-    match Prepared::find(space, &proposal.transaction) {
-        Ok(own) => Ok(Some(Prepared::new(space, proposal.transaction, own.as_ref()))),
+    match PrepareRecord::find(space, &proposal.transaction) {
+        Ok(own) => Ok(Some(PrepareRecord::new(space, proposal.transaction, own.as_ref()))),
         Err(busy) => {
             reject(space, &busy, Conflict::with_locked_slot(space.slot), reply).map(|()| None)
         }
@@ -74,9 +74,9 @@ fn begin_range_prepare(
     proposal: &TxnStep,
     last: Slot,
     reply: &mut Reply,
-) -> Result<Option<Prepared>, Failure> {
+) -> Result<Option<PrepareRecord>, Failure> {
     let (range, tables) = (space.slot..=last, space.tables());
-    let own = match Prepared::find_range(space, &proposal.transaction, last) {
+    let own = match PrepareRecord::find_range(space, &proposal.transaction, last) {
         Ok(Some(own)) if own.last_slot != Some(last) => return Err(MALFORMED),
         Ok(own) => own,
         Err(busy) => {
@@ -88,19 +88,19 @@ fn begin_range_prepare(
     if let Some(lacked) = slots.find(|&slot| !tables.owns(slot)) {
         return write_answer(reply, &Answer::Lacks(lacked)).map(|()| None);
     }
-    // A range lock would stall clients for which a key is reserved, so the first attempt to take it lets them go first.
+    // On its first attempt, a range lock yields to blocked clients with reserved keys, which it would stall.
     let turn = proposal.queue_position(space);
     let goes_first =
         |it: &Lock| turn.is_behind(it) || it.kind == LockKind::Reserved && turn.rank.is_none();
     if own.is_none()
         && let Some(conflict) = conflict_in_slots(tables, &range, goes_first)
     {
-        return proposal.refuse(space, Refusal::Locked(conflict), reply).map(|()| None);
+        return proposal.refuse(space, Rejection::Locked(conflict), reply).map(|()| None);
     }
-    let mut prepared = Prepared {
+    let mut prepared = PrepareRecord {
         last_slot: Some(last),
         locked_keys: None,
-        ..Prepared::new(space, proposal.transaction, own.as_ref())
+        ..PrepareRecord::new(space, proposal.transaction, own.as_ref())
     };
     let holder = conflict_in_slots(tables, &range, |it| {
         matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
@@ -110,7 +110,7 @@ fn begin_range_prepare(
     {
         prepared.clear_context();
         prepared.store(space, 0);
-        space.exempt_record();
+        space.exempt_record_from_limit();
         match holder {
             Some(conflict) => reject(space, &Answer::Draining, conflict, reply)?,
             None => write_answer(reply, &Answer::Draining)?,
@@ -123,7 +123,7 @@ fn begin_range_prepare(
 fn finish_prepare(
     space: &mut Keyspace<'_>,
     proposal: &TxnStep,
-    mut prepared: Prepared,
+    mut prepared: PrepareRecord,
     requests: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
@@ -135,12 +135,13 @@ fn finish_prepare(
         (proposal.set_time(space, &mut prepared), space.state_mut().savepoint());
     prepared.remove(space);
     proposal.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
-    let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
+    let (savepoint, before) = (space.state_mut().savepoint(), space.tables().memory());
     let data = space.tables().total_data().bytes;
     let owed = AwaitedKeys::new(proposal.ordering.is_some_and(|it| it.is_shared));
     let try_all = |space: &mut Keyspace<'_>| {
         space.with_working_memory(bytes, |space| {
-            prepared.apply(space, |space| run_requests(space, &requests, owed, false, reply))
+            prepared
+                .run_in_context(space, |space| run_requests(space, &requests, owed, false, reply))
         })
     };
     let (tried, mut usage) = space.with_usage(proposal.usage(&prepared), |space| {
@@ -148,7 +149,7 @@ fn finish_prepare(
     });
     prepared.writes_by_slot =
         usage.group_step.as_mut().and_then(|it| it.writes.take()).unwrap_or_default();
-    let growth = space.tables().bytes().saturating_sub(before);
+    let growth = space.tables().memory().saturating_sub(before);
     let fits = space.check_prepare_maxmemory(prepared.transaction.nonce, data);
     // The prepare record takes more memory than its writes remove, but writes that free memory must not be rejected.
     let brings_data = space.adds_data && growth > 0;
@@ -167,7 +168,11 @@ fn finish_prepare(
 }
 
 /// Stores a prepare record, reserving memory for its writes. `bytes`: the tables' size before and after the writes.
-pub(crate) fn store(space: &mut Keyspace<'_>, prepared: &Prepared, bytes: Range<u64>) -> Outcome {
+pub(crate) fn store(
+    space: &mut Keyspace<'_>,
+    prepared: &PrepareRecord,
+    bytes: Range<u64>,
+) -> Outcome {
     space.budget.check(bytes.end, space.adds_data)?;
     prepared.store(
         space,
@@ -176,7 +181,7 @@ pub(crate) fn store(space: &mut Keyspace<'_>, prepared: &Prepared, bytes: Range<
     if bytes.is_empty()
         && prepared.all_writes(space.slot).all(|it| only_removes_keys(space, it.writes))
     {
-        space.exempt_record();
+        space.exempt_record_from_limit();
     }
     Ok(())
 }
@@ -207,7 +212,7 @@ pub(crate) fn run_requests(
     for (request, number) in requests.iter().zip(0..) {
         let call = Call::resolve(space, arguments.parse(request).ok_or(MALFORMED)?);
         let is_script = is_grouped && call.id().is_some_and(grouped::is_script);
-        if !is_valid_request(call, space.range.is_some())
+        if !is_valid_request(call, space.slot_range.is_some())
             && !is_script
             && !transfers::is_transfer(space, call)
         {
@@ -229,10 +234,10 @@ pub(crate) fn run_requests(
         } else if is_grouped {
             owed.run_guarded(space, |space| grouped::run_request(space, call, request, &mut reply))
         } else {
-            owed.run_guarded(space, |space| transfers::run(space, call, &mut reply))
+            owed.run_guarded(space, |space| transfers::run_request(space, call, &mut reply))
         };
         space.check_working_memory(receipt.copied_bytes() + 2 * reply.len())?;
-        let outcome = whole::check_limits(space, reply.len()).and(outcome);
+        let outcome = whole::check_call_limits(space, reply.len()).and(outcome);
         if space.may_queue_for_lock() {
             return Err(Failure::Locked);
         }
@@ -277,7 +282,7 @@ fn is_valid_request(call: Call<'_>, has_range: bool) -> bool {
 
 /// Aborts the transaction in this slot and releases its locks (`DROP`). Idempotent, and harmless after the commit.
 pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
-    if let Ok(Some(prepared)) = Prepared::find(space, it) {
+    if let Ok(Some(prepared)) = PrepareRecord::find(space, it) {
         prepared.remove(space);
         transfers::remove_staged_values(space, it.nonce);
     }
@@ -291,7 +296,7 @@ pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Repl
 /// Fails if a write still cannot run, which is a bug. The call is then undone, so the record keeps its writes and the
 /// health rule `slot_held` names it.
 pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
-    let Ok(Some(mut prepared)) = Prepared::find(space, transaction) else { return Ok(()) };
+    let Ok(Some(mut prepared)) = PrepareRecord::find(space, transaction) else { return Ok(()) };
     prepared.remove(space);
     if is_planted(PlantedBug::HeldRunsLater) {
         prepared.context = ExecutionContext::capture(space);
@@ -307,7 +312,7 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
 
 /// Executes the writes of the current slot's prepare record. Skips slots that are not owned: a recovery has reassigned
 /// them, or a backup is committing one slot at a time.
-pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &Prepared) -> Outcome {
+pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &PrepareRecord) -> Outcome {
     if !is_planted(PlantedBug::RunNeedsRoom) {
         space.budget = Budget::UNLIMITED;
     }
@@ -318,16 +323,16 @@ pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &Prepared) -> O
     // The replies are discarded, because they were already returned by the prepare.
     let reply = &mut Reply::for_client(Vec::new(), ReplyLimit::NONE);
     let mut parts = prepared.all_writes(space.slot);
-    parts
-        .next()
-        .map_or(Ok(()), |own| prepared.apply(space, |space| run_slot_writes(space, own, reply)))?;
+    parts.next().map_or(Ok(()), |own| {
+        prepared.run_in_context(space, |space| run_slot_writes(space, own, reply))
+    })?;
     for mut part in parts {
         if space.tables().owns(part.slot) {
             space.in_scope(part.slot, space.scope, |space| {
                 if is_planted(PlantedBug::HeldRunsLater) {
                     part.context = ExecutionContext::capture(space);
                 }
-                part.context.apply(space, |space| run_slot_writes(space, part, reply))
+                part.context.run_within(space, |space| run_slot_writes(space, part, reply))
             })?;
         }
     }
@@ -340,7 +345,7 @@ fn commits_without_limits(space: &Keyspace<'_>) -> bool {
 
 fn run_slot_writes(
     space: &mut Keyspace<'_>,
-    Writes { position, mut writes, .. }: Writes<'_>,
+    WriteSet { position, mut writes, .. }: WriteSet<'_>,
     reply: &mut Reply,
 ) -> Outcome {
     let mut position = u64::from(position) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
@@ -352,7 +357,7 @@ fn run_slot_writes(
         if commits_without_limits(space) {
             run_committed_write(space, call, writes.is_empty(), reply)?;
         } else {
-            legacy::commit(space, call);
+            legacy::apply_committed_write(space, call);
         }
     }
     Ok(())
@@ -366,11 +371,11 @@ fn run_committed_write(
 ) -> Outcome {
     reply.truncate(0);
     // A final flush was not dry-run during the prepare, so no memory is reserved for its journal.
-    let outcome = if is_last && space.range.is_some() && keyspace::is_flush(call) {
+    let outcome = if is_last && space.slot_range.is_some() && keyspace::is_flush(call) {
         flush_without_limits(space, call, reply)
     } else {
-        work::begin(u64::MAX, &Policy::UNLIMITED);
-        transfers::run(space, call, reply)
+        work::start_meter(u64::MAX, &MeterPolicy::UNLIMITED);
+        transfers::run_request(space, call, reply)
     };
     match outcome {
         // The prepare returned the same error, so the client already has it.
@@ -387,7 +392,7 @@ pub(super) fn flush_without_limits(
     call: Call<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    work::begin(u64::MAX, &Policy::UNLIMITED);
+    work::start_meter(u64::MAX, &MeterPolicy::UNLIMITED);
     space.budget = Budget::UNLIMITED;
     space.tables_mut().commit();
     let outcome = call.run(space, reply);

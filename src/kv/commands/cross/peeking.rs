@@ -19,7 +19,7 @@ use super::answers::write_answer;
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
-use crate::calls::keyspace::{Keyspace, Origin};
+use crate::calls::keyspace::{Keyspace, LogOrigin};
 use crate::calls::reply::Reply;
 use crate::commands::keyspace::slots::{key_count, served_slots_from};
 use crate::locks::conflicts::is_unlocked;
@@ -42,7 +42,7 @@ pub(crate) fn peek(
     let stamp = space.in_scope(space.slot, call.scope, |space| {
         let first = content_hash::of_counters(
             space.rules(),
-            [space.origin.group.0.into(), space.tables().last_purge()],
+            [space.log_origin.group.0.into(), space.tables().last_purge()],
         );
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
             return Ok(slots_version_stamp(space, first));
@@ -58,7 +58,7 @@ pub(crate) fn peek(
             let sign = match entry {
                 Some(entry) => [1 + space.expired_field_count(key, entry), entry.meta().version],
                 None if is_planted(PlantedBug::StampMissesRemovals) => [0, 0],
-                None => [0, space.tables().last_removal(Slot::of_key(key))],
+                None => [0, space.tables().last_removal_version(Slot::of_key(key))],
             };
             Ok::<_, Failure>(content_hash::of_words(stamp, &sign))
         })
@@ -93,7 +93,8 @@ fn validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> V
 /// sum, so it does not depend on how locks split the slots among calls.
 fn slots_version_stamp(space: &Keyspace<'_>, seed: u64) -> u64 {
     let stamp_of = |slot: Slot| {
-        let (removal, keys) = (space.tables().last_removal(slot), key_count(space, slot) as u64);
+        let (removal, keys) =
+            (space.tables().last_removal_version(slot), key_count(space, slot) as u64);
         if (removal, keys) == (0, 0) {
             return seed;
         }
@@ -105,11 +106,11 @@ fn slots_version_stamp(space: &Keyspace<'_>, seed: u64) -> u64 {
 /// Runs a read and also returns the log index of its keys' last change (`AGE`). A pipeline's reads are mutually
 /// consistent if all those indexes were committed before the gateway sent the pipeline.
 pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
-    let (slot, origin) = (space.slot, space.origin);
+    let (slot, origin) = (space.slot, space.log_origin);
     let last = space.in_scope(slot, call.scope, |space| {
         let change_of = |key| match space.entry(key) {
             Some(entry) if space.expired_field_count(key, entry) > 0 => origin.log_position.index,
-            entry => last_change(space.tables(), origin, slot, entry),
+            entry => change_index(space.tables(), origin, slot, entry),
         };
         call.keys().map(change_of).max().unwrap_or(log_index(origin, space.tables().last_purge()))
     });
@@ -125,7 +126,7 @@ pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Rep
 #[inline]
 pub(crate) fn get_with_change_index(
     state: &State,
-    origin: Origin,
+    origin: LogOrigin,
     slot: Slot,
     call: &[u8],
 ) -> Option<Vec<u8>> {
@@ -138,13 +139,13 @@ pub(crate) fn get_with_change_index(
     }
     let entry = tables.live_entry_at(at, name);
     let value = match entry {
-        Some(entry) => Some(entry.text()?.short().filter(|it| it.len() <= FAST_PATH_BYTES_MAX)?),
+        Some(entry) => Some(entry.text()?.as_short().filter(|it| it.len() <= FAST_PATH_BYTES_MAX)?),
         None => None,
     };
     tables.touch(at, name);
     state.lookups.update(|it| it.with_lookup(entry.is_some()));
     let mut bytes = Vec::with_capacity(24 + value.map_or(0, <[u8]>::len));
-    Answer::begin_stamped(last_change(tables, origin, slot, entry).0, &mut bytes);
+    Answer::begin_stamped(change_index(tables, origin, slot, entry).0, &mut bytes);
     let mut writer = Writer::new(&mut bytes, Protocol::Resp3);
     match value {
         Some(value) => writer.bulk(value),
@@ -154,13 +155,18 @@ pub(crate) fn get_with_change_index(
 }
 
 /// Returns the index of the last log entry that may have changed a key. `entry` is `None` for a missing key.
-fn last_change(tables: &SlotTables, origin: Origin, slot: Slot, entry: Option<&Entry>) -> Index {
-    let version = entry.map_or_else(|| tables.last_removal(slot), |it| it.meta().version);
+fn change_index(
+    tables: &SlotTables,
+    origin: LogOrigin,
+    slot: Slot,
+    entry: Option<&Entry>,
+) -> Index {
+    let version = entry.map_or_else(|| tables.last_removal_version(slot), |it| it.meta().version);
     log_index(origin, version).max(log_index(origin, tables.last_purge()))
 }
 
 /// Returns a key version's log index; 0 for a version from another group, since the slot's arrival is tracked separately.
-fn log_index(origin: Origin, version: u64) -> Index {
+fn log_index(origin: LogOrigin, version: u64) -> Index {
     index_of_version(origin.group, version)
         .filter(|&index| index <= origin.log_position.index)
         .unwrap_or_default()

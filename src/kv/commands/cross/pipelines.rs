@@ -48,7 +48,7 @@ pub(crate) fn take_locks(
             && find(tables, key, |it| it.kind.is_granted() || turn.is_behind(it)).is_none()
     };
     let refused: Vec<_> = keys.extract_if(.., |key| !is_free(*key)).collect();
-    queue::leave(tables, keeper, ticket);
+    queue::dequeue(tables, keeper, ticket);
     if !keys.is_empty() {
         leases::put(tables, keeper, &LockKind::Pipeline.name(nonce, 0, &keys), &[], LEASE_MS);
     }
@@ -58,8 +58,8 @@ pub(crate) fn take_locks(
 }
 
 /// Handles `RELEASE`: releases a pipeline's lock.
-pub(crate) fn release(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Reply) -> Outcome {
-    let lock = leases::by_owner(space.tables(), space.slot, LockKind::Pipeline, nonce);
+pub(crate) fn release_lock(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Reply) -> Outcome {
+    let lock = leases::find_by_owner(space.tables(), space.slot, LockKind::Pipeline, nonce);
     let name = lock.map(|it| it.name.clone());
     if let Some(name) = name.or_else(|| space.tables().name_of_slot_lock(nonce, space.slot)) {
         space.record_cursor(&name).remove();
@@ -81,7 +81,7 @@ pub(crate) fn require_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> Out
 /// lease, so the pipeline may take any time.
 fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     let (slot, tables) = (space.slot, space.tables());
-    let Some(lock) = leases::by_owner(tables, slot, LockKind::Pipeline, nonce) else {
+    let Some(lock) = leases::find_by_owner(tables, slot, LockKind::Pipeline, nonce) else {
         let has_slot_lock = tables.grant_access_by_lock(nonce, slot);
         if has_slot_lock && space.is_in_log_entry() {
             space.tables_mut().renew_slot_lock(nonce, slot, LEASE_MS);
@@ -100,7 +100,7 @@ fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
 
 /// Makes a multi-slot read wait only for the pipeline locks that existed at its first attempt, so that it cannot starve
 /// (`PAST`). On the first attempt, returns an answer that lists those locks, if any.
-pub(crate) fn check_earlier(
+pub(crate) fn check_earlier_locks(
     space: &Keyspace<'_>,
     known: &[u8],
 ) -> Result<Option<Vec<u8>>, Failure> {

@@ -30,12 +30,11 @@ pub(crate) struct ExecutionContext {
     wall_offset_ms: i64,
     /// The seed of the commands' random numbers.
     seed: Position,
-    /// Whether the slot number is mixed into the seed of random numbers.
     seeds_rng_per_slot: bool,
     string_bytes_max: u64,
 }
 
-pub(crate) struct Prepared {
+pub(crate) struct PrepareRecord {
     pub(crate) transaction: Transaction,
     /// The end of the lease, in the slot's time. Until it passes, the coordinator is assumed to be alive.
     pub(crate) lease_end_ms: u64,
@@ -54,7 +53,7 @@ pub(crate) struct Prepared {
 
 /// The prepared writes of one slot. They are self-contained, so a backup can commit each slot separately.
 #[derive(Clone, Copy)]
-pub(crate) struct Writes<'a> {
+pub(crate) struct WriteSet<'a> {
     pub(crate) slot: Slot,
     pub(crate) context: ExecutionContext,
     /// The first write's position among the commands, which selects its random numbers.
@@ -63,7 +62,7 @@ pub(crate) struct Writes<'a> {
     pub(crate) writes: &'a [u8],
 }
 
-impl<'a> Writes<'a> {
+impl<'a> WriteSet<'a> {
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         Self::encode_header(self.slot, self.context, self.position, self.writes.len(), out);
         out.extend_from_slice(self.writes);
@@ -108,7 +107,7 @@ impl<'a> Writes<'a> {
 
 impl ExecutionContext {
     pub(crate) fn capture(space: &Keyspace<'_>) -> Self {
-        let (seed, string_bytes_max) = (space.origin.log_position, space.string_max as u64);
+        let (seed, string_bytes_max) = (space.log_origin.log_position, space.string_max as u64);
         Self {
             now_ms: space.tables().now_ms(space.slot),
             wall_offset_ms: space.wall_offset(),
@@ -120,7 +119,7 @@ impl ExecutionContext {
 
     /// Creates the context of a gateway's trial run, for a slot whose time is `wall_offset_ms` behind `date`. `seed`
     /// must be random and unique to the slot, so that every cluster version derives good random numbers from it.
-    pub(crate) const fn at(
+    pub(crate) const fn for_trial_run(
         date: u64,
         wall_offset_ms: i64,
         seed: u64,
@@ -173,19 +172,18 @@ impl ExecutionContext {
             && self.now_ms.min(last.saturating_sub_signed(self.wall_offset_ms)) > space.now_ms()
     }
 
-    /// Runs `work` in this context.
-    pub(crate) fn apply<T>(
+    pub(crate) fn run_within<T>(
         self,
         space: &mut Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
     ) -> T {
-        let before = (space.tables().context(), space.origin, space.string_max);
+        let before = (space.tables().context(), space.log_origin, space.string_max);
         let offset = space.tables().offsets().get(space.slot);
         let now_ms = self.now_ms.saturating_add_signed(-offset);
         let wall_offset_ms = self.wall_offset_ms.saturating_add(offset);
         space.tables_mut().set_log_context(LogContext { now_ms, wall_offset_ms, ..before.0 });
         space.string_max = usize::try_from(self.string_bytes_max).unwrap_or(usize::MAX);
-        space.origin.log_position = self.seed;
+        space.log_origin.log_position = self.seed;
         space.set_rng_position(0);
         let separated_draws = space.pinned_seeds_per_slot.replace(self.seeds_rng_per_slot);
         // The commands are replayed at commit, so their effect must not depend on the available memory.
@@ -194,12 +192,12 @@ impl ExecutionContext {
         space.budget.is_final_attempt = is_last_chance;
         space.pinned_seeds_per_slot = separated_draws;
         space.tables_mut().set_log_context(before.0);
-        (space.origin, space.string_max) = (before.1, before.2);
+        (space.log_origin, space.string_max) = (before.1, before.2);
         result
     }
 }
 
-impl Prepared {
+impl PrepareRecord {
     /// Creates an empty prepare record. It inherits the locks of `own`, the transaction's earlier record, if there is one.
     pub(crate) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
         let lease_end_ms = space.now_ms() + u64::from(transaction.lease_ms);
@@ -222,10 +220,11 @@ impl Prepared {
     }
 
     /// Iterates over all prepared writes in order. `keeper` is the slot that stores the record.
-    pub(crate) fn all_writes(&self, keeper: Slot) -> impl Iterator<Item = Writes<'_>> {
-        let own = Writes { slot: keeper, context: self.context, position: 0, writes: &self.writes };
+    pub(crate) fn all_writes(&self, keeper: Slot) -> impl Iterator<Item = WriteSet<'_>> {
+        let own =
+            WriteSet { slot: keeper, context: self.context, position: 0, writes: &self.writes };
         let mut rest = &self.writes_by_slot[..];
-        [own].into_iter().chain(std::iter::from_fn(move || Writes::decode(&mut rest)))
+        [own].into_iter().chain(std::iter::from_fn(move || WriteSet::decode(&mut rest)))
     }
 
     /// Marks the execution context as unset. Other transactions may still write in the range, so a later step sets it.
@@ -285,7 +284,6 @@ impl Prepared {
         }
     }
 
-    /// Removes the record, if it is stored.
     pub(crate) fn remove(&self, space: &mut Keyspace<'_>) {
         let name = match self.locked_keys {
             None => Some(prepare_name(self.last_slot)),
@@ -297,15 +295,16 @@ impl Prepared {
     }
 
     /// Runs `work` in the transaction's context, on its slot or range.
-    pub(crate) fn apply<T>(
+    pub(crate) fn run_in_context<T>(
         &self,
         space: &mut Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
     ) -> T {
-        space.range = self.last_slot.map(|last| space.slot..=last);
+        space.slot_range = self.last_slot.map(|last| space.slot..=last);
         let scope = Scope { is_across: self.last_slot.is_some(), ..space.scope };
-        let result = space.in_scope(space.slot, scope, |space| self.context.apply(space, work));
-        space.range = None;
+        let result =
+            space.in_scope(space.slot, scope, |space| self.context.run_within(space, work));
+        space.slot_range = None;
         result
     }
 

@@ -1,23 +1,24 @@
 //! The primary slot of a transaction: it runs the call, and its log decides the transaction.
 //!
-//! A resolver that finds an abandoned prepare asks here. Without a decision the slot's *fence* goes up, and a transaction commits
-//! only under the fence that it began with. So an abort needs no record of its own, and no clock.
+//! Recovery of an abandoned prepare queries this slot. If no decision exists, the slot raises its *fence* counter, and
+//! a transaction commits only if the fence is unchanged since it began. So an abort needs no record of its own, and no
+//! clock.
 
 use sunstar_base::Slot;
 use sunstar_store::table::records::{FENCE, decision_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
-use sunstar_txn::envelope::{Envelope, Extent};
+use sunstar_txn::envelope::{Envelope, SlotExtent};
 use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
 
 use super::answers::{write_answer, write_commit_header};
 use super::participant::begin;
-use super::prepared::Prepared;
+use super::prepared::PrepareRecord;
 use super::proposal::{TxnStep, validity_window};
 use super::{fetching, grouped, transfers};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::remote::Remote;
+use crate::calls::remote::RemoteCalls;
 use crate::calls::reply::Reply;
 use crate::calls::usage::KeyUsage;
 use crate::calls::wait::Attempt;
@@ -30,7 +31,7 @@ use crate::planted::{PlantedBug, is_planted};
 struct CommitAttempt {
     outcome: Outcome,
     reply: Reply,
-    remote_requests: Box<Remote>,
+    remote_requests: Box<RemoteCalls>,
     key_usage: KeyUsage,
     /// Whether the requests alone exceeded the call's memory limit, so that preparing them is pointless.
     is_too_large: bool,
@@ -60,7 +61,9 @@ pub(crate) fn try_commit(
         return write_answer(reply, &Answer::Aborted);
     }
     proposal.transaction.fence = fence;
-    let Some(mut prepared) = begin(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
+    let Some(mut prepared) = begin(space, &proposal, SlotExtent::Slot, reply)? else {
+        return Ok(());
+    };
     proposal.set_time(space, &mut prepared);
     if proposal.group_wide {
         fetching::prefetch_call(space.tables(), work.call);
@@ -68,7 +71,7 @@ pub(crate) fn try_commit(
     let start = space.state_mut().savepoint();
     prepared.remove(space);
     let mut savepoint = space.state_mut().savepoint();
-    let mut run = CommitAttempt::of(space, &proposal, &prepared, opened);
+    let mut run = CommitAttempt::execute(space, &proposal, &prepared, opened);
     let validity = run.validity_window(space, &proposal);
     if let Some(date) =
         run.retry_timestamp(space, &prepared, validity).filter(|_| proposal.ordering.is_some())
@@ -77,7 +80,7 @@ pub(crate) fn try_commit(
         space.roll_back(savepoint);
         savepoint = space.state_mut().savepoint();
         prepared.context.set_wall_clock_ms(date);
-        run = CommitAttempt::of(space, &proposal, &prepared, work.decode(space)?);
+        run = CommitAttempt::execute(space, &proposal, &prepared, work.decode(space)?);
     }
     let CommitAttempt { outcome, reply: response, remote_requests, key_usage, is_too_large } = run;
     if remote_requests.needs_slot_ranges {
@@ -109,7 +112,7 @@ pub(crate) fn try_commit(
     space.roll_back(savepoint);
     if locks_primary {
         prepared.store(space, 0);
-        space.exempt_record();
+        space.exempt_record_from_limit();
     }
     proposal.begin_answer(&Answer::Needs(fence, needs), reply);
     proposal.end_answer(space, &prepared, validity, reply);
@@ -117,8 +120,8 @@ pub(crate) fn try_commit(
 }
 
 impl<'a> TryCommit<'a> {
-    fn decode(self, space: &Keyspace<'_>) -> Result<(Box<Remote>, &'a [&'a [u8]]), Failure> {
-        let mut remote = Box::new(Remote::new(self.prepared_replies).ok_or(MALFORMED)?);
+    fn decode(self, space: &Keyspace<'_>) -> Result<(Box<RemoteCalls>, &'a [&'a [u8]]), Failure> {
+        let mut remote = Box::new(RemoteCalls::new(self.prepared_replies).ok_or(MALFORMED)?);
         if let Some(keepers) = self.record_slots {
             remote.record_slots = Some(Keepers::read(keepers, space.slot).ok_or(MALFORMED)?);
         }
@@ -134,18 +137,19 @@ impl<'a> TryCommit<'a> {
 }
 
 impl CommitAttempt {
-    fn of(
+    fn execute(
         space: &mut Keyspace<'_>,
         proposal: &TxnStep,
-        prepared: &Prepared,
-        (remote, call): (Box<Remote>, &[&[u8]]),
+        prepared: &PrepareRecord,
+        (remote, call): (Box<RemoteCalls>, &[&[u8]]),
     ) -> Self {
         let mut reply = space.new_client_reply(Vec::new());
         space.remote = Some(remote);
-        space.attempt =
+        space.blocking =
             if proposal.is_for_woken_waiter() { Attempt::Last } else { Attempt::NoWait };
         let mut run = |space: &mut Keyspace<'_>| {
-            let outcome = prepared.context.apply(space, |space| run_call(space, call, &mut reply));
+            let outcome =
+                prepared.context.run_within(space, |space| run_call(space, call, &mut reply));
             let is_large = proposal.group_wide && reply.len() > grouped::PREPARE_BYTES_MAX;
             if is_large && space.rules().reports_large_replies() {
                 return Err(grouped::refuse_large_reply(space));
@@ -180,7 +184,7 @@ impl CommitAttempt {
     fn retry_timestamp(
         &self,
         space: &Keyspace<'_>,
-        prepared: &Prepared,
+        prepared: &PrepareRecord,
         validity: Validity,
     ) -> Option<u64> {
         let for_expiry = validity.has_lapsed().then_some(validity.locked_at);
@@ -194,7 +198,7 @@ impl CommitAttempt {
 fn commit(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
-    remote: &Remote,
+    remote: &RemoteCalls,
     outcome: Result<Reply, Failure>,
     reply: &mut Reply,
 ) -> Outcome {
@@ -216,10 +220,10 @@ pub(crate) fn record_commit(
     if !slots.is_empty() {
         // The memory limits apply to the call's own data, but not to the decision record.
         space.check_maxmemory()?;
-        space.budget.check(space.tables().bytes(), std::mem::take(&mut space.adds_data))?;
+        space.budget.check(space.tables().memory(), std::mem::take(&mut space.adds_data))?;
         let decision = [&transaction.to_bytes()[..], &bytes_of(&slots)].concat();
         space.put_record(&decision_name(transaction.nonce), &decision, 0);
-        space.exempt_record();
+        space.exempt_record_from_limit();
     }
     write_commit_header(space, slots, reply);
     Ok(())
@@ -229,7 +233,7 @@ pub(crate) fn record_commit(
 pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     match Envelope::read(call) {
         Some(Envelope::SharedCalls(calls)) => run_batched_calls(space, calls, reply),
-        Some(Envelope::Serve(id, pop @ [_, ..]))
+        Some(Envelope::ServeWaiters(id, pop @ [_, ..]))
             if space.remote.is_some() && space.rules().serves_guests() =>
         {
             pop_and_serve_waiters(space, id, pop, reply)
@@ -248,7 +252,7 @@ fn run_batched_calls(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Repl
         let args = arguments.parse(call).ok_or(MALFORMED)?;
         let outcome = owed.run_guarded(space, |space| space.call(args, reply));
         reply.catch_error(start, outcome)?;
-        whole::check_reply(space, reply)?;
+        whole::check_reply_limits(space, reply)?;
     }
     Ok(())
 }
@@ -260,7 +264,7 @@ pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
         let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
     }
-    if let Ok(Some(prepared)) = Prepared::find(space, transaction) {
+    if let Ok(Some(prepared)) = PrepareRecord::find(space, transaction) {
         // The transaction's own coordinator sends `lease_ms` 0, so it can abort before the lease ends.
         let has_lease =
             space.now_ms() < prepared.lease_end_ms || is_planted(PlantedBug::AskingRenewsHold);
@@ -275,7 +279,7 @@ pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
     // slot. Otherwise a later abort could make the two match.
     if (fence..NO_FENCE - 1).contains(&transaction.fence) {
         space.put_record(&[FENCE], &(transaction.fence + 1).to_le_bytes(), 0);
-        space.exempt_record();
+        space.exempt_record_from_limit();
     }
     Answer::Aborted
 }

@@ -2,13 +2,13 @@
 
 use sunstar_base::Rules;
 use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
-use sunstar_txn::dating::{Terms, Timing, Validity};
+use sunstar_txn::dating::{StepParams, Times, Validity};
 use sunstar_txn::envelope::Header;
 use sunstar_txn::locks::lock_queue_ticket;
 use sunstar_txn::{Answer, REPLY_TOO_LARGE, Transaction};
 
 use super::answers::{reject, write_answer};
-use super::prepared::Prepared;
+use super::prepared::PrepareRecord;
 use crate::calls::Outcome;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -21,14 +21,13 @@ use crate::planted::{PlantedBug, is_planted};
 pub(crate) struct TxnStep {
     pub(crate) transaction: Transaction,
     /// The lock queue ticket and the proposed timestamp. `None` before cluster version 5, and from older Rust clients.
-    pub(crate) ordering: Option<Terms>,
+    pub(crate) ordering: Option<StepParams>,
     /// Whether the transaction step may use all slots of its group.
     pub(crate) group_wide: bool,
 }
 
-/// The reason that a transaction step is rejected.
 #[derive(Clone, Copy)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     Locked(Conflict),
     /// The transaction saw a key as expired that has not yet expired by this group's clock.
     ClockBehind,
@@ -62,7 +61,7 @@ impl TxnStep {
 
     /// Returns the initial lock-tracking state for the transaction's commands. The owner of a slot range has waited for
     /// existing locks, but does not wait for later reservations.
-    pub(crate) fn usage(&self, prepared: &Prepared) -> KeyUsage {
+    pub(crate) fn usage(&self, prepared: &PrepareRecord) -> KeyUsage {
         let priority = (self.is_for_woken_waiter() || prepared.last_slot.is_some())
             .then_some(self.transaction.since);
         let lock_requester = LockRequester { owner: Some(self.transaction.nonce), priority };
@@ -81,7 +80,7 @@ impl TxnStep {
     }
 
     /// Sets the record's timestamp to the proposed one, unless the clock skew is too large. Returns whether they match.
-    pub(crate) fn set_time(&self, space: &Keyspace<'_>, prepared: &mut Prepared) -> bool {
+    pub(crate) fn set_time(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
         let Some(terms) = self.ordering.filter(|_| !is_planted(PlantedBug::OwnDates)) else {
             return false;
         };
@@ -96,22 +95,22 @@ impl TxnStep {
     pub(crate) fn validate(
         &self,
         space: &Keyspace<'_>,
-        prepared: &mut Prepared,
+        prepared: &mut PrepareRecord,
         usage: KeyUsage,
         locks: bool,
-    ) -> Option<Refusal> {
+    ) -> Option<Rejection> {
         match usage.conflict.get().filter(|it| it.owner != 0) {
-            Some(conflict) => Some(Refusal::Locked(conflict)),
+            Some(conflict) => Some(Rejection::Locked(conflict)),
             None if usage.group_step.as_ref().is_some_and(|it| it.has_large_reply) => {
-                Some(Refusal::LargeReply)
+                Some(Rejection::LargeReply)
             }
             None if self.group_wide && self.needs_fallback(space, &usage) => {
-                Some(Refusal::NeedsPerSlotSteps)
+                Some(Rejection::NeedsPerSlotSteps)
             }
             None if self.ordering.is_some()
                 && prepared.context.saw_premature_expiry(space, &usage) =>
             {
-                Some(Refusal::ClockBehind)
+                Some(Rejection::ClockBehind)
             }
             None if locks => self.lock(space, prepared, usage).err(),
             None => None,
@@ -135,15 +134,15 @@ impl TxnStep {
     fn lock(
         &self,
         space: &Keyspace<'_>,
-        prepared: &mut Prepared,
+        prepared: &mut PrepareRecord,
         usage: KeyUsage,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let Some(locked) = &mut prepared.locked_keys else { return Ok(()) };
         locked.extend(usage.keys.into_inner());
         KeyLock::normalize(locked);
         // There were too many keys, so their locks were escalated to whole slots.
         if self.group_wide && locked.iter().any(|key| key.covers_whole_slot()) {
-            return Err(Refusal::NeedsPerSlotSteps);
+            return Err(Rejection::NeedsPerSlotSteps);
         }
         let (tables, turn) = (space.tables(), self.queue_position(space));
         for &key in &*locked {
@@ -155,7 +154,10 @@ impl TxnStep {
             });
             let waiter = (!self.is_for_woken_waiter() && !key.is_within(&usage.owned_locks))
                 .then(|| turn.blocker(tables, key));
-            holder.flatten().or(waiter.flatten()).map_or(Ok(()), |it| Err(Refusal::Locked(it)))?;
+            holder
+                .flatten()
+                .or(waiter.flatten())
+                .map_or(Ok(()), |it| Err(Rejection::Locked(it)))?;
         }
         Ok(())
     }
@@ -163,17 +165,17 @@ impl TxnStep {
     pub(crate) fn refuse(
         &self,
         space: &Keyspace<'_>,
-        refusal: Refusal,
+        refusal: Rejection,
         reply: &mut Reply,
     ) -> Outcome {
         reply.truncate(0);
         match refusal {
-            Refusal::Locked(it) => {
+            Rejection::Locked(it) => {
                 reject(space, &Answer::Busy(it.holder_since <= self.transaction.since), it, reply)
             }
-            Refusal::ClockBehind => write_answer(reply, &Answer::Busy(false)),
-            Refusal::NeedsPerSlotSteps => write_answer(reply, &Answer::Foreign),
-            Refusal::LargeReply => {
+            Rejection::ClockBehind => write_answer(reply, &Answer::Busy(false)),
+            Rejection::NeedsPerSlotSteps => write_answer(reply, &Answer::Foreign),
+            Rejection::LargeReply => {
                 reply.push_raw(REPLY_TOO_LARGE);
                 Ok(())
             }
@@ -183,20 +185,20 @@ impl TxnStep {
     /// Starts a `Needs` or `Receipt` answer, which [`Self::end_answer`] must finish.
     pub(crate) fn begin_answer(&self, answer: &Answer<'_>, reply: &mut Reply) {
         let mut bytes = answer.to_bytes();
-        bytes[0] |= self.ordering.map_or(0, |_| Timing::PRESENT_BIT);
+        bytes[0] |= self.ordering.map_or(0, |_| Times::PRESENT_BIT);
         reply.push_raw(&bytes);
     }
 
     pub(crate) fn end_answer(
         &self,
         space: &Keyspace<'_>,
-        prepared: &Prepared,
+        prepared: &PrepareRecord,
         validity: Validity,
         reply: &mut Reply,
     ) {
         if self.ordering.is_some() {
             reply.push_raw(
-                &Timing { now: space.unix_ms(), ran_at: prepared.context.unix_ms(), validity }
+                &Times { now: space.unix_ms(), ran_at: prepared.context.unix_ms(), validity }
                     .to_bytes(),
             );
         }

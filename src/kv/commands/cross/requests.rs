@@ -14,10 +14,10 @@ pub(super) type Response = Option<Vec<u8>>;
 
 /// Executes a single-key command in the slot of its key, `words[1]`.
 pub(super) fn route(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Response, Failure> {
-    route_at(space, words[1], words)
+    run_in_slot_of(space, words[1], words)
 }
 
-pub(super) fn route_at(
+pub(super) fn run_in_slot_of(
     space: &mut Keyspace<'_>,
     key: &[u8],
     words: &[&[u8]],
@@ -26,7 +26,7 @@ pub(super) fn route_at(
     if slot == space.slot || space.trial_run_state.is_some() {
         return run_locally(space, words);
     }
-    request(space, slot, words)
+    request_from_slot(space, slot, words)
 }
 
 fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Response, Failure> {
@@ -55,7 +55,7 @@ fn run_in_group(
 }
 
 /// Issues a request to a slot other than the primary slot.
-pub(super) fn request(
+pub(super) fn request_from_slot(
     space: &mut Keyspace<'_>,
     slot: Slot,
     words: &[&[u8]],
@@ -91,7 +91,7 @@ pub(super) fn request_verbatim(
         push_argument(&mut request, word);
     }
     let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
-    if !space.is_scripted {
+    if !space.is_in_script {
         return Ok(remote.request(slot, &request)?.map(<[u8]>::to_vec));
     }
     remote.check_guess_limit()?;

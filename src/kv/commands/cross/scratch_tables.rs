@@ -1,4 +1,4 @@
-//! Temporary tables of one call, on which it runs a handler as in a group that has all slots.
+//! Temporary tables that cover all slots, so that a call can run a command handler on copies of keys.
 
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
@@ -23,9 +23,9 @@ pub(super) fn run_on<T>(
     work: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
     let mut copies =
-        Keyspace::for_write(state, space.base_dispatcher, Slot::default(), space.bounds());
+        Keyspace::for_write(state, space.base_dispatcher, Slot::default(), space.call_context());
     copies.scope = Scope { is_across: true, ..space.scope };
-    (copies.owner_id, copies.is_scripted) = (space.owner_id, space.is_scripted);
+    (copies.owner_id, copies.is_in_script) = (space.owner_id, space.is_in_script);
     copies.working_bytes = size(space.used_bytes());
     work(&mut copies)
 }

@@ -1,4 +1,4 @@
-//! Prepared transactions and decisions as an operator sees them after a lost majority: with commands and keys, but no values.
+//! Describes unfinished transactions for an operator after a loss of quorum: commands and keys, but no values.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
 use sunstar_txn::traces::Trace;
 
-use super::prepared::Prepared;
+use super::prepared::PrepareRecord;
 use crate::commands::describing::describe_all;
 use crate::state::transactions::transaction_of;
 
@@ -17,7 +17,7 @@ pub(crate) fn collect(tables: &SlotTables) -> impl Iterator<Item = (Transaction,
     tables.unfinished_records().flat_map(|(slots, is_prepared, record)| {
         let bytes = record.text().unwrap_or_default().bytes();
         let traces = if is_prepared {
-            Prepared::decode(&bytes, None).map(|it| describe_prepare_record(&it, &slots))
+            PrepareRecord::decode(&bytes, None).map(|it| describe_prepare_record(&it, &slots))
         } else {
             bytes.get(Transaction::BYTES..).and_then(slots_of).map(|it| vec![Trace::Decision(it)])
         };
@@ -27,7 +27,7 @@ pub(crate) fn collect(tables: &SlotTables) -> impl Iterator<Item = (Transaction,
 }
 
 /// Describes a prepare record: one trace for its own slot or range, and one for each other slot that it writes.
-fn describe_prepare_record(prepared: &Prepared, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
+fn describe_prepare_record(prepared: &PrepareRecord, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
     let mut writes = BTreeMap::<_, Vec<u8>>::new();
     for part in prepared.all_writes(*slots.start()) {
         writes.entry(part.slot).or_default().extend_from_slice(part.writes);

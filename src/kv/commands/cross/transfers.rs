@@ -1,14 +1,14 @@
-//! Requests that set a key to a value from another slot, or remove the key that it has come from. They are not in the
-//! command table, so no other call can contain them. Each names the client's command, whose keyspace events it sends.
+//! Internal requests that store a value moved from another slot, or remove its source key. They are not in the command
+//! table, so no other call can contain them. Each includes the client's command, for keyspace events.
 //!
-//! A value of one part is in the request. A larger one was *staged* in a record, part by part, and is only renamed.
+//! A small value is sent inline. A larger one is first uploaded in chunks (*staged*) to a record, which is then renamed.
 
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Event, Flags};
 use sunstar_store::collection::Format;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::{STAGED, staged_value_name};
+use sunstar_store::table::records::{STAGED_PREFIX, staged_value_name};
 use sunstar_txn::encoding::take_word;
 
 use crate::calls::call::Call;
@@ -21,7 +21,7 @@ use crate::commands::notifications;
 /// The request `INSTALL key times form value command…`, which stores a value from another slot. `times`: the source
 /// slot's time and the expiry. `form`: the value's encoding, [`STAGED_ENCODING`] if `value` names a record, or empty to
 /// remove the key.
-pub(crate) const INSTALL: &[u8] = b"INSTALL";
+pub(crate) const STORE_VALUE_REQUEST: &[u8] = b"INSTALL";
 pub(crate) const STAGED_ENCODING: &[u8] = b"staged";
 
 /// `VACATE key command…`: removes the key that a value was moved from.
@@ -33,13 +33,13 @@ pub(crate) const ADD_ELEMENT_REQUEST: &[u8] = b"CARRY";
 
 pub(super) fn is_transfer(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     call.command.is_none()
-        && matches!(call.args[0], INSTALL | REMOVE_SOURCE_REQUEST | ADD_ELEMENT_REQUEST)
+        && matches!(call.args[0], STORE_VALUE_REQUEST | REMOVE_SOURCE_REQUEST | ADD_ELEMENT_REQUEST)
         && space.rules().has_rehearsals()
 }
 
 /// Executes a transaction's request: `INSTALL`, `VACATE`, `CARRY` or an ordinary command.
 #[inline]
-pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn run_request(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
     if !is_transfer(space, call) {
         return call.run(space, reply);
     }
@@ -48,7 +48,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
             .in_scope(space.slot, call.scope, |space| add_moved_element(space, command, reply));
     }
     space.in_scope(space.slot, call.scope, |space| match *call.args {
-        [INSTALL, key, times, form, value, ref command @ ..] => {
+        [STORE_VALUE_REQUEST, key, times, form, value, ref command @ ..] => {
             let args = check(space, key, command)?;
             let entry = decode(space, form, value)?;
             store_moved_value(space, key, entry.as_ref(), times, args)
@@ -56,7 +56,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
         [REMOVE_SOURCE_REQUEST, key, ref command @ ..] => {
             if let Event::Rename(label, _) = check(space, key, command)?.command.event {
                 let database = space.scope.database;
-                space.tables_mut().recorder_mut().add_key_event(label, database, key);
+                space.tables_mut().events_mut().add_key_event(label, database, key);
             }
             space.remove(key);
             Ok(())
@@ -79,7 +79,7 @@ fn add_moved_element(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Re
 fn check<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Result<Args<'a>, Failure> {
     space.check_key(key)?;
     space.check_key_lock(key, LockMode::Exclusive)?;
-    let command = all.first().and_then(|name| Command::by_call(name));
+    let command = all.first().and_then(|name| Command::by_name(name));
     let is_store =
         |it: &&Command| it.arity_ok(all.len()) && it.id.is_keyed() && it.has(Flags::WRITE);
     Ok(Args { command: command.filter(is_store).ok_or(MALFORMED)?, all })
@@ -89,7 +89,7 @@ fn decode(space: &mut Keyspace<'_>, form: &[u8], value: &[u8]) -> Result<Option<
     sunstar_meter::charge_bytes(30, value.len());
     match form {
         [] => Ok(None),
-        STAGED_ENCODING if value.first() == Some(&STAGED) => {
+        STAGED_ENCODING if value.first() == Some(&STAGED_PREFIX) => {
             let (entry, before) = (space.record(value).cloned(), space.tables().journal_bytes());
             let entry = entry.ok_or(MALFORMED)?;
             // Empty the record instead of removing it, because the cleanup of staged values stops at the first missing
@@ -126,7 +126,7 @@ fn store_moved_value(
         }
         Ok(())
     };
-    if space.tables().recorder().records_key_events() {
+    if space.tables().event_recorder().records_key_events() {
         notifications::run_recording_events(space, args, put)
     } else {
         put(space)

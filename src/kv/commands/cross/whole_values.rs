@@ -1,7 +1,7 @@
-//! Copies a whole value and its TTL between slots, in a call that the primary slot runs.
+//! Copies a whole value and its TTL between slots, in a call that a transaction's primary slot runs.
 //!
-//! Groups have clocks of their own. Where those agree a key keeps its date of expiry to the millisecond, as in Redis.
-//! Where they do not, it keeps the time that it has left. So do the fields of a hash.
+//! Each group has its own clock. If the clocks agree, a key or hash field keeps its exact expiry time, as in Redis.
+//! Otherwise it keeps its remaining TTL.
 
 use sunstar_base::decimal::Decimal;
 use sunstar_base::scope::database_of;
@@ -57,7 +57,7 @@ pub(super) fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         && space
             .in_database(database, |space| route(space, &[b"EXISTS", to]))?
             .is_some_and(|it| parse_int(&it) > 0);
-    let Some(value) = fetch(space, from)? else { return Ok(()) };
+    let Some(value) = fetch_dump(space, from)? else { return Ok(()) };
     let copies = value.is_some() && !is_taken;
     match value {
         None if moves => return Err(static_error("ERR no such key")),
@@ -77,9 +77,9 @@ pub(super) fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// The value of a key. The outer `None`: its slot has not replied yet.
+/// Fetches a key's `DUMP` payload and expiry. The outer `None` means that the key's slot has not replied yet.
 #[expect(clippy::option_option, reason = "a guess, a key that is not there, or a value")]
-pub(super) fn fetch(
+pub(super) fn fetch_dump(
     space: &mut Keyspace<'_>,
     key: &[u8],
 ) -> Result<Option<Option<DumpedValue>>, Failure> {
@@ -95,7 +95,6 @@ pub(super) fn fetch(
     }))
 }
 
-/// Sets a key to a value, or removes it.
 pub(super) fn store(space: &mut Keyspace<'_>, key: &[u8], value: Option<&DumpedValue>) -> Outcome {
     let Some(DumpedValue { payload, expires_at, ttl_ms, sent_at }) = value else {
         return route(space, &[b"DEL", key]).map(drop);
@@ -136,7 +135,7 @@ fn shift_deadlines(
 ) -> Result<Option<Vec<u8>>, Failure> {
     let Some(date) = clock_at(space, key)?.filter(|&date| date != sent_at) else { return Ok(None) };
     space.check_working_memory(4 * bytes.len())?;
-    let Ok(sunstar_rdb::Value::Collection(mut hash)) = payload::read(bytes) else {
+    let Ok(sunstar_rdb::Value::Collection(mut hash)) = payload::read_value(bytes) else {
         return Ok(None);
     };
     hash.shift_deadlines(date.saturating_sub(sent_at));

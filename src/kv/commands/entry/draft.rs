@@ -1,7 +1,7 @@
 //! A *draft*: a dry run of a call on an empty keyspace, to predict its per-slot requests before anything is logged.
 //!
-//! That suits calls such as `MSET`, whose requests depend on no reply. A draft is only advice: the primary slot runs the call
-//! itself, and compares.
+//! That suits calls such as `MSET`, whose requests depend on no reply. The prediction is only a hint: the primary slot
+//! runs the call itself and compares the requests.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::{Rules, Slot};
@@ -12,7 +12,7 @@ use sunstar_txn::rehearsal::SlotPayloads;
 
 use crate::api::allowance::{Budget, SizeLimit};
 use crate::api::limits::Limits;
-use crate::calls::keyspace::{Bounds, Keyspace, Origin};
+use crate::calls::keyspace::{CallContext, Keyspace, LogOrigin};
 use crate::commands::cross::grouped;
 use crate::commands::cross::primary::run_call;
 use crate::commands::dispatch::run_command;
@@ -33,8 +33,8 @@ pub fn predict_requests(call: &[u8], keepers: Option<&Keepers>) -> Option<SlotPa
     let args = arguments_of(call)?;
     let mut state =
         State::new_scratch(LogContext { rules: Rules::NEWEST, ..LogContext::default() });
-    let room = Budget::new(DRY_RUN_MEMORY_LIMIT, &DRY_RUN_LIMITS, 0, 0);
-    let bounds = Bounds { origin: Origin::default(), limits: &DRY_RUN_LIMITS, room };
+    let budget = Budget::new(DRY_RUN_MEMORY_LIMIT, &DRY_RUN_LIMITS, 0, 0);
+    let bounds = CallContext { log_origin: LogOrigin::default(), limits: &DRY_RUN_LIMITS, budget };
     let mut space = Keyspace::for_write(&mut state, run_command, DRY_RUN_SLOT, bounds);
     let remote = space.remote.insert(Box::default());
     (remote.record_slots, remote.is_dry_run) = (keepers.cloned(), true);

@@ -32,9 +32,9 @@ pub(super) fn run_step(
     match *step {
         StepCall::RunIfLocal(call) => local::run(space, call, reply),
         StepCall::LockPipeline(nonce, keys) if !rules.locks_keys() => {
-            slot_locks::lock(space, nonce, keys, reply)
+            slot_locks::lock_available_keys(space, nonce, keys, reply)
         }
-        StepCall::UnlockPipeline(nonce) => pipelines::release(space, nonce, reply),
+        StepCall::UnlockPipeline(nonce) => pipelines::release_lock(space, nonce, reply),
         StepCall::Try { header, locks_primary, votes: receipts, delegates, call }
             if is_primary(header.transaction) =>
         {
@@ -51,10 +51,10 @@ pub(super) fn run_step(
         StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {
             prepare::prepare(space, &proposal(header), body, extent, reply)
         }
-        StepCall::Commit { header, writers, closing, body, extent }
+        StepCall::Commit { header, written, commit_calls, body, extent }
             if rules.has_rehearsals() && is_primary(header.transaction) =>
         {
-            prepare::commit(space, &proposal(header), [writers, closing, body], extent, reply)
+            prepare::commit(space, &proposal(header), [written, commit_calls, body], extent, reply)
         }
         StepCall::Apply(it) => participant::commit_prepared(space, &it).map(|()| reply.ok()),
         StepCall::Abort(it) => participant::abort(space, &it, reply),
@@ -71,16 +71,23 @@ pub(super) fn run_lock_call(
     call: &LockCall<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (slot, arrival) = (space.slot, space.origin.log_position.index.0);
+    let (slot, arrival) = (space.slot, space.log_origin.log_position.index.0);
     match *call {
         LockCall::QueueCommands(ticket, keys) | LockCall::QueueForLock(ticket, keys) => {
             let is_command = matches!(call, LockCall::QueueCommands(..));
             let kind = if is_command { LockKind::QueuedCommand } else { LockKind::QueuedLock };
             let wanted = WantedKeys::decode(keys).ok_or(MALFORMED)?;
-            reply.push_raw(&queue::enter(space.tables_mut(), slot, kind, ticket, arrival, wanted));
+            reply.push_raw(&queue::enqueue(
+                space.tables_mut(),
+                slot,
+                kind,
+                ticket,
+                arrival,
+                wanted,
+            ));
         }
         LockCall::LeaveQueue(ticket) => {
-            queue::leave(space.tables_mut(), slot, ticket);
+            queue::dequeue(space.tables_mut(), slot, ticket);
             reply.ok();
         }
         LockCall::Acquire { nonce, ticket, keys, repeated_keys } => {

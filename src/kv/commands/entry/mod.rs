@@ -16,12 +16,12 @@ use super::dispatch::run_command;
 use super::native::operations;
 use super::rehearsal::scratch;
 use super::scripts::named;
-use crate::api::allowance::Shortage;
+use crate::api::allowance::NoMemory;
 use crate::api::command::Status;
 use crate::api::limits::Limits;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::{Bounds, Keyspace, Origin};
+use crate::calls::keyspace::{CallContext, Keyspace, LogOrigin};
 use crate::calls::reply::Reply;
 use crate::calls::words::Arguments;
 use crate::calls::{Outcome, whole};
@@ -40,9 +40,9 @@ pub(crate) fn execute(
     owner: Option<Owner>,
     string_max: usize,
     call: &[u8],
-    bounds: Bounds<'_>,
+    bounds: CallContext<'_>,
     buffer: &mut Vec<u8>,
-) -> Result<Status, Shortage> {
+) -> Result<Status, NoMemory> {
     if !state.tables.owns(slot) {
         return Ok(Status::WrongSlot);
     }
@@ -55,9 +55,11 @@ pub(crate) fn execute(
     space.start_work_meter();
     let outcome = match Arguments::new().parse(call) {
         None => Err(MALFORMED),
-        Some(args) if space.is_undoable() => whole::run(&mut space, &mut reply, |space, reply| {
-            run_unwrapped(space, args, reply).and_then(|()| stage::stage_reply(space, reply))
-        }),
+        Some(args) if space.is_undoable() => {
+            whole::run_atomically(&mut space, &mut reply, |space, reply| {
+                run_unwrapped(space, args, reply).and_then(|()| stage::stage_reply(space, reply))
+            })
+        }
         Some(args) => run_unwrapped(&mut space, args, &mut reply),
     };
     space.tables().revoke_slot_access();
@@ -71,12 +73,12 @@ pub(crate) fn execute(
 
 /// Executes a read in `slot`. A call that may write gets `UnknownCommand`. With `WrongSlot`, the returned bytes list
 /// the locks to wait for.
-pub(crate) fn read(
+pub(crate) fn execute_read(
     state: &State,
     slot: Slot,
     owner: Option<Owner>,
     call: &[u8],
-    origin: Origin,
+    origin: LogOrigin,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
     if let Some(answer) = peeking::get_with_change_index(state, origin, slot, call) {
@@ -93,7 +95,7 @@ fn answer_read(
     slot: Slot,
     owner: Option<Owner>,
     call: &[u8],
-    origin: Origin,
+    origin: LogOrigin,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
     let mut space = Keyspace::for_read(state, run_command, slot, origin, limits);
@@ -118,8 +120,8 @@ fn answer_read(
     if named::has_missing_source(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
-    space.touches_keys = !matches!(envelope, Some(Envelope::Untouched(_)));
-    if let Some(Envelope::Untouched(call)) = envelope {
+    space.touches_keys = !matches!(envelope, Some(Envelope::NoTouch(_)));
+    if let Some(Envelope::NoTouch(call)) = envelope {
         (args, envelope) = (call, Envelope::read(call));
     }
     let opened = enter_envelopes(&mut space, args, &mut envelope);
@@ -134,9 +136,11 @@ fn answer_read(
         (Err(failure), _) => return finish_reply(&space, Err(failure), reply),
         (Ok(args), None) => args,
         (_, Some(StepCall::RunIfLocal(call))) => space.maybe_track_reads(call),
-        (_, Some(StepCall::Peek(call) | StepCall::Version(call) | StepCall::ReadAge(call))) => call,
-        (_, Some(StepCall::ReadAfter { awaited, call })) => {
-            match awaited.map_or(Ok(None), |awaited| pipelines::check_earlier(&space, awaited)) {
+        (_, Some(StepCall::Read(call) | StepCall::Version(call) | StepCall::ReadAge(call))) => call,
+        (_, Some(StepCall::ReadAfter { awaited_locks, call })) => {
+            match awaited_locks.map_or(Ok(None), |awaited_locks| {
+                pipelines::check_earlier_locks(&space, awaited_locks)
+            }) {
                 Ok(None) => call,
                 Ok(Some(answer)) => return (Status::Ok, answer),
                 Err(failure) => return finish_reply(&space, Err(failure), reply),
@@ -152,12 +156,12 @@ fn answer_read(
     let mut outcome = match step {
         Some(StepCall::RunIfLocal(_)) => local::try_locally(&mut space, call, &mut reply).map(drop),
         Some(StepCall::ReadAge(_)) => peeking::read_age(&mut space, call, &mut reply),
-        Some(StepCall::Peek(_)) => peeking::peek(&mut space, call, true, &mut reply),
+        Some(StepCall::Read(_)) => peeking::peek(&mut space, call, true, &mut reply),
         Some(StepCall::Version(_)) => peeking::peek(&mut space, call, false, &mut reply),
         _ => call.run_with_dispatcher(run_command, &mut space, &mut reply),
     };
     if space.is_undoable() {
-        outcome = outcome.and_then(|()| whole::check_limits(&space, reply.len()));
+        outcome = outcome.and_then(|()| whole::check_call_limits(&space, reply.len()));
     }
     finish_read(&space, outcome, reply)
 }
@@ -171,7 +175,7 @@ fn enter_envelopes<'a>(
     envelope: &mut Option<Envelope<'a>>,
 ) -> Result<CallArgs<'a>, Failure> {
     // `STAGE` may wrap `SOURCES`, so allowing `SOURCES` to wrap `STAGE` would permit unbounded nesting.
-    if let Some(Envelope::Sources(list, call @ [name, ..])) = *envelope
+    if let Some(Envelope::ScriptSources(list, call @ [name, ..])) = *envelope
         && *name != STAGE
         && space.rules().keeps_scripts()
     {
@@ -213,10 +217,10 @@ fn run_unwrapped(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) ->
             Err(space.conflict(Conflict::with_locked_slot(space.slot)))
         }
         (_, [OPERATIONS, ..]) if rules.has_long_values() => operations::run(space, args, reply),
-        (Some(Envelope::Block { step, id, call: call @ [_, ..] }), _)
+        (Some(Envelope::BlockingWait { step, id, call: call @ [_, ..] }), _)
             if rules.has_blocking_commands() =>
         {
-            let outcome = blocking::block(space, step, id, call, reply);
+            let outcome = blocking::handle_block(space, step, id, call, reply);
             // Blocking commands only move elements, and pushing an element back must not fail for lack of memory.
             space.adds_data = false;
             if space.has_lock_conflict { Err(Failure::Locked) } else { outcome }

@@ -10,9 +10,9 @@ use sunstar_base::scope::unscoped;
 use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, Owner, RAW, STAGE, Stage, Token};
 use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::STAGED;
+use sunstar_store::table::records::STAGED_PREFIX;
 
 use super::staged_rights;
 use crate::calls::failure::{Failure, MALFORMED, over_limit};
@@ -56,13 +56,15 @@ pub(super) fn handle_stage(
                 return Err(Failure::TooLarge);
             }
             // Reject the call now rather than after most of it was sent. Replicas reserve the memory during the upload.
-            space.budget.check(space.tables().bytes() + length, false)?;
+            space.budget.check(space.tables().memory() + length, false)?;
             let token = new_token(space, owner);
             space.put_record(&record_name(&token), &[], space.now_ms() + STAGED_TTL_MS);
             reply.push_raw(&Handle { token, length }.to_reply());
         }
         Stage::Put(token, offset, bytes) => return put_chunk(space, token, offset, bytes, reply),
-        Stage::Run(token, envelope) => return run(space, token, envelope, carry_out, reply),
+        Stage::Run(token, envelope) => {
+            return run_staged_call(space, token, envelope, carry_out, reply);
+        }
         Stage::Drop(token) => {
             space.record_cursor(&record_name(token)).remove();
             reply.ok();
@@ -80,7 +82,7 @@ fn put_chunk(
     reply: &mut Reply,
 ) -> Outcome {
     let name = record_name(token);
-    let Some(length) = staged_bytes(space, &name).map(Text::len) else {
+    let Some(length) = staged_bytes(space, &name).map(StrRef::len) else {
         reply.push_raw(GONE);
         return Ok(());
     };
@@ -102,7 +104,7 @@ fn put_chunk(
     Ok(())
 }
 
-fn run(
+fn run_staged_call(
     space: &mut Keyspace<'_>,
     token: &Token,
     Envelope { before, after, grants }: Envelope<'_>,
@@ -115,7 +117,7 @@ fn run(
         return Ok(());
     };
     let (call, value) = match text {
-        Text::Long(string)
+        StrRef::Long(string)
             if let Some(call) = call_with_empty_value(before, after, string.len()) =>
         {
             (call, Some(string.clone()))
@@ -123,12 +125,12 @@ fn run(
         _ => (reassemble(before, after, text), None),
     };
     // The call's growth is measured from the state's size without its staged chunks.
-    let held = space.tables().bytes();
+    let held = space.tables().memory();
     space.record_cursor(&name).remove();
-    space.budget.exclude_staged_bytes(held - space.tables().bytes());
+    space.budget.exclude_staged_bytes(held - space.tables().memory());
     let args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
     if !grants.is_empty() {
-        staged_rights::check(grants, &args)?;
+        staged_rights::check_permissions(grants, &args)?;
     }
     space.staged_value = value;
     let outcome = carry_out(space, &args, reply);
@@ -145,7 +147,7 @@ fn call_with_empty_value(before: &[u8], after: &[u8], length: usize) -> Option<V
     }
     let args = arguments_of(head)?;
     let args = unscoped(&args);
-    let is_value = match Command::by_call(args[0])?.id {
+    let is_value = match Command::by_name(args[0])?.id {
         Id::SET | Id::SETNX | Id::GETSET => args.len() == 2,
         Id::SETEX | Id::PSETEX => args.len() == 3,
         _ => false,
@@ -153,7 +155,7 @@ fn call_with_empty_value(before: &[u8], after: &[u8], length: usize) -> Option<V
     is_value.then(|| [head, &[0; 4], after].concat())
 }
 
-fn reassemble(before: &[u8], after: &[u8], text: Text<'_>) -> Vec<u8> {
+fn reassemble(before: &[u8], after: &[u8], text: StrRef<'_>) -> Vec<u8> {
     let mut call = Vec::with_capacity(before.len() + text.len() + after.len());
     call.extend_from_slice(before);
     for block in text.blocks(0..text.len()) {
@@ -181,7 +183,7 @@ pub(super) fn stage_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcom
     // Count slightly less than the reply's length, so that a call which removes a value always has memory to return it.
     space
         .budget
-        .check(space.tables().bytes() + length.saturating_sub(length / 64) as u64, false)?;
+        .check(space.tables().memory() + length.saturating_sub(length / 64) as u64, false)?;
     let string = reply.take_parts().into_string();
     let (token, expiry) =
         (new_token(space, owner), space.now_ms() + STAGED_TTL_MS + length as u64 / 1_024);
@@ -198,7 +200,7 @@ pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     };
     let (tables, parts) = (space.tables(), reply.take_parts());
     let (handle, bytes_max) =
-        (reply_handle(owner, &parts), READ_BUFFER_BYTES_MIN.max(tables.bytes() / 2));
+        (reply_handle(owner, &parts), READ_BUFFER_BYTES_MIN.max(tables.memory() / 2));
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     if space.state().long_replies.borrow_mut().add(parts, handle, bytes_max, tables.read_time_ms())
     {
@@ -227,20 +229,20 @@ pub(super) fn fetch_chunk(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8
     Some(piece)
 }
 
-fn staged_bytes<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<Text<'a>> {
+fn staged_bytes<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> {
     space.record(name).and_then(Entry::text)
 }
 
 /// Creates a staging token from the command's group and log position, which make it unique.
 fn new_token(space: &Keyspace<'_>, owner: Owner) -> Token {
-    let (group, place) = (space.origin.group.0, space.origin.log_position);
+    let (group, place) = (space.log_origin.group.0, space.log_origin.log_position);
     let parts = [&owner[..], &group.to_le_bytes(), &place.index.0.to_le_bytes()];
     let token = [&parts.concat()[..], &place.position.to_le_bytes()].concat();
     token.try_into().expect("24 bytes")
 }
 
 fn record_name(token: &Token) -> [u8; 25] {
-    let mut name = [STAGED; 25];
+    let mut name = [STAGED_PREFIX; 25];
     name[1..].copy_from_slice(token);
     name
 }

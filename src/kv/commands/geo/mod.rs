@@ -19,8 +19,8 @@ use crate::calls::{Args, Handler, Outcome, work};
 
 pub(super) const fn handler(id: GeoCommand) -> Handler {
     match id {
-        GeoCommand::GEOADD => add,
-        GeoCommand::GEODIST => distance,
+        GeoCommand::GEOADD => geoadd,
+        GeoCommand::GEODIST => geodist,
         GeoCommand::GEOHASH | GeoCommand::GEOPOS => position_or_hash,
         GeoCommand::GEORADIUS
         | GeoCommand::GEORADIUS_RO
@@ -31,15 +31,14 @@ pub(super) const fn handler(id: GeoCommand) -> Handler {
     }
 }
 
-/// A member within the area of a search.
-struct Hit<'a> {
+struct Match<'a> {
     name: &'a [u8],
     score: f64,
-    metres: f64,
+    distance: f64,
 }
 
 /// Handles `GEOADD key [NX | XX] [CH] longitude latitude member …`, as a `ZADD`.
-fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn geoadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let is_option = |word: &[u8]| ["NX", "XX", "CH"].iter().any(|it| is_arg(word, it));
     let (options, places) =
         args[2..].split_at(args[2..].iter().take_while(|it| is_option(it)).count());
@@ -52,10 +51,10 @@ fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let scores = scores.collect::<Result<Vec<_>, Failure>>()?;
     let mut call = [&[b"ZADD", args[1]], options].concat();
     call.extend(scores.iter().zip(places).flat_map(|(score, place)| [score.as_bytes(), place[2]]));
-    sorted_sets::add(space, Args { command: Id::ZADD.command(), all: &call }, reply)
+    sorted_sets::zadd(space, Args { command: Id::ZADD.command(), all: &call }, reply)
 }
 
-fn distance(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn geodist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let unit = match args[4..] {
         [] => 1.0,
         [unit] => read_unit(unit)?,
@@ -89,8 +88,8 @@ fn position_or_hash(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let source = if args.id() == Id::GEOSEARCHSTORE { args[2] } else { args[1] };
     let index = space.look_up_collection(source, Kind::SortedSet)?;
-    let query = GeoQuery::read(args, &index, space.rules())?;
-    let found = find(&index, &query)?;
+    let query = GeoQuery::parse(args, &index, space.rules())?;
+    let found = find_in_area(&index, &query)?;
     let Some(target) = query.store_key else {
         reply.array(found.len());
         return found.iter().try_for_each(|found| write_hit(found, &query, reply));
@@ -99,9 +98,9 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     space.check_key(target)?;
     space.check_key_lock(target, LockMode::Exclusive)?;
     let mut stored = Collection::new(Kind::SortedSet);
-    for Hit { name, score, metres } in found {
-        stored.set_score(name, if query.stores_distances { metres / query.unit } else { score });
-        space.check_working_memory(size(stored.cost().new(space.rules())))?;
+    for Match { name, score, distance } in found {
+        stored.set_score(name, if query.stores_distances { distance / query.unit } else { score });
+        space.check_working_memory(size(stored.memory_cost().new(space.rules())))?;
     }
     reply.count(stored.len());
     space.store_collection(target, stored);
@@ -109,31 +108,40 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the scores of positions have 52 bits")]
-fn find<'a>(index: &'a Collection<'_>, query: &GeoQuery<'_>) -> Result<Vec<Hit<'a>>, Failure> {
-    let (mut found, count) = (Vec::new(), query.count.unwrap_or(usize::MAX));
+fn find_in_area<'a>(
+    index: &'a Collection<'_>,
+    query: &GeoQuery<'_>,
+) -> Result<Vec<Match<'a>>, Failure> {
+    let (mut found, count) = (Vec::new(), query.results_max.unwrap_or(usize::MAX));
     let Some((centre, area)) = query.centre.zip(query.area.as_ref()) else { return Ok(found) };
-    let rank = |score: u64| index.count_below(score as f64);
+    let rank = |score: u64| index.count_below_score(score as f64);
     sunstar_meter::charge(300);
     let cells = area.covering_ranges(centre).into_iter();
     for (visited, element) in
         cells.flat_map(|cell| index.range(rank(cell.start)..rank(cell.end))).enumerate()
     {
-        work::check(visited)?;
+        work::check_limits(visited)?;
         sunstar_meter::charge(40);
         let (name, score) = (element.name, element.score());
-        found.extend(area.distance_within(centre, Point::from_score(score)).map(|metres| Hit {
-            name,
-            score,
-            metres,
-        }));
+        found.extend(
+            area.distance_within(centre, Point::from_score(score)).map(|distance| Match {
+                name,
+                score,
+                distance,
+            }),
+        );
         if query.has_any_option && found.len() == count {
             break;
         }
     }
-    let wants_nearest = query.count.is_some() && !query.has_any_option;
-    match query.ascends.or(wants_nearest.then_some(true)) {
-        Some(true) => work::sort_by(&mut found, |one, other| one.metres.total_cmp(&other.metres)),
-        Some(false) => work::sort_by(&mut found, |one, other| other.metres.total_cmp(&one.metres)),
+    let wants_nearest = query.results_max.is_some() && !query.has_any_option;
+    match query.is_ascending.or(wants_nearest.then_some(true)) {
+        Some(true) => {
+            work::sort_by(&mut found, |one, other| one.distance.total_cmp(&other.distance))
+        }
+        Some(false) => {
+            work::sort_by(&mut found, |one, other| other.distance.total_cmp(&one.distance))
+        }
         None => {}
     }
     found.truncate(count);
@@ -141,19 +149,19 @@ fn find<'a>(index: &'a Collection<'_>, query: &GeoQuery<'_>) -> Result<Vec<Hit<'
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the score of a position is an integer")]
-fn write_hit(found: &Hit<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Outcome {
+fn write_hit(found: &Match<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Outcome {
     let details = query.reply_options;
-    if details.count() > 0 {
-        reply.array(1 + details.count());
+    if details.enabled_count() > 0 {
+        reply.array(1 + details.enabled_count());
     }
     reply.element(found.name)?;
-    if details.distance {
-        write_distance(found.metres / query.unit, reply);
+    if details.with_distance {
+        write_distance(found.distance / query.unit, reply);
     }
-    if details.hash {
+    if details.with_hash {
         reply.integer(found.score as i64);
     }
-    if details.point {
+    if details.coordinates {
         write_point(Point::from_score(found.score), reply);
     }
     Ok(())

@@ -6,7 +6,7 @@ use sunstar_store::collection::Collection;
 use sunstar_txn::envelope::CallArgs;
 
 use super::sphere::{Area, Point};
-use crate::calls::arguments::integer;
+use crate::calls::arguments::parse_int;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, formatted, static_error};
 use crate::calls::{Args, Outcome, float};
 
@@ -15,10 +15,9 @@ pub(super) struct GeoQuery<'a> {
     /// The centre and area of the search. `None` only if the key does not exist.
     pub(super) centre: Option<Point>,
     pub(super) area: Option<Area>,
-    /// The length of the search's unit, in metres.
     pub(super) unit: f64,
-    pub(super) ascends: Option<bool>,
-    pub(super) count: Option<usize>,
+    pub(super) is_ascending: Option<bool>,
+    pub(super) results_max: Option<usize>,
     /// Whether `ANY` was given: the search stops at `count` members, even if they are not the nearest.
     pub(super) has_any_option: bool,
     pub(super) reply_options: ReplyOptions,
@@ -29,22 +28,23 @@ pub(super) struct GeoQuery<'a> {
     rules: Rules,
 }
 
-/// The `WITHDIST`, `WITHHASH` and `WITHCOORD` options of a search.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ReplyOptions {
-    pub(super) distance: bool,
-    pub(super) hash: bool,
-    pub(super) point: bool,
+    pub(super) with_distance: bool,
+    pub(super) with_hash: bool,
+    pub(super) coordinates: bool,
 }
 
 impl ReplyOptions {
-    pub(super) fn count(self) -> usize {
-        usize::from(self.distance) + usize::from(self.hash) + usize::from(self.point)
+    pub(super) fn enabled_count(self) -> usize {
+        usize::from(self.with_distance)
+            + usize::from(self.with_hash)
+            + usize::from(self.coordinates)
     }
 }
 
 impl<'a> GeoQuery<'a> {
-    pub(super) fn read(
+    pub(super) fn parse(
         args: Args<'a>,
         index: &Collection<'_>,
         rules: Rules,
@@ -91,15 +91,15 @@ impl<'a> GeoQuery<'a> {
     ) -> Result<usize, Failure> {
         let option = option.to_ascii_uppercase();
         match (&option[..], values) {
-            (b"WITHDIST", _) => self.reply_options.distance = true,
-            (b"WITHHASH", _) => self.reply_options.hash = true,
-            (b"WITHCOORD", _) => self.reply_options.point = true,
+            (b"WITHDIST", _) => self.reply_options.with_distance = true,
+            (b"WITHHASH", _) => self.reply_options.with_hash = true,
+            (b"WITHCOORD", _) => self.reply_options.coordinates = true,
             (b"ANY", _) => self.has_any_option = true,
-            (b"ASC" | b"DESC", _) => self.ascends = Some(option == b"ASC"),
+            (b"ASC" | b"DESC", _) => self.is_ascending = Some(option == b"ASC"),
             (b"STOREDIST", _) if command.id == Id::GEOSEARCHSTORE => self.stores_distances = true,
             (b"COUNT", [count, ..]) => {
-                let count = usize::try_from(integer(count)?).ok();
-                self.count =
+                let count = usize::try_from(parse_int(count)?).ok();
+                self.results_max =
                     Some(count.filter(|&it| it > 0).ok_or(static_error("ERR COUNT must be > 0"))?);
                 return Ok(1);
             }
@@ -181,7 +181,7 @@ impl<'a> GeoQuery<'a> {
 
     /// Parses a polygon, and returns the number of arguments consumed, including the vertex count.
     fn read_polygon(&mut self, count: &[u8], words: CallArgs<'_>) -> Result<usize, Failure> {
-        let count = integer(count).ok().and_then(|count| i32::try_from(count).ok());
+        let count = parse_int(count).ok().and_then(|count| i32::try_from(count).ok());
         let count = usize::try_from(count.ok_or(static_error("ERR invalid number of vertices"))?)
             .unwrap_or(0);
         let pairs = words.as_chunks().0.get(..count).filter(|_| count >= 3);
@@ -202,7 +202,7 @@ impl<'a> GeoQuery<'a> {
         let is_search = is_search(args.id());
         let missing =
             |what| Err(formatted(format!("ERR exactly one of {what} can be specified for {name}")));
-        if self.store_key.is_some() && self.reply_options.count() > 0 {
+        if self.store_key.is_some() && self.reply_options.enabled_count() > 0 {
             let what = if is_search { &name } else { "STORE option in GEORADIUS" };
             Err(formatted(format!(
                 "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
@@ -211,7 +211,7 @@ impl<'a> GeoQuery<'a> {
             missing("FROMMEMBER or FROMLONLAT")
         } else if is_search && self.area.is_none() {
             missing("BYRADIUS and BYBOX")
-        } else if self.has_any_option && self.count.is_none() {
+        } else if self.has_any_option && self.results_max.is_none() {
             Err(static_error("ERR the ANY argument requires COUNT argument"))
         } else {
             Ok(())

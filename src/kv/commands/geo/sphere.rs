@@ -11,11 +11,10 @@ const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 const HALF_EQUATOR_M: f64 = 20_037_726.37;
 const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
 
-/// Bits of each coordinate in a score.
 const BITS: u32 = 26;
 
 const LONGITUDE: Axis = Axis(180.0);
-const LATITUDE: Axis = Axis(85.051_128_78);
+const LATITUDE_AXIS: Axis = Axis(85.051_128_78);
 
 /// A cell and its neighbours, as steps east and north.
 const NEIGHBOUR_OFFSETS: [(i32, i32); 9] =
@@ -61,7 +60,7 @@ impl Point {
         let hash = score as u64;
         Self {
             longitude: LONGITUDE.centre(deinterleave(hash >> 1)),
-            latitude: LATITUDE.centre(deinterleave(hash)),
+            latitude: LATITUDE_AXIS.centre(deinterleave(hash)),
         }
     }
 
@@ -93,19 +92,24 @@ impl Point {
     }
 
     pub(super) fn is_valid(self) -> bool {
-        self.longitude.abs() <= LONGITUDE.0 && self.latitude.abs() <= LATITUDE.0
+        self.longitude.abs() <= LONGITUDE.0 && self.latitude.abs() <= LATITUDE_AXIS.0
     }
 
     /// Returns the point's 52-bit geohash, which is its sorted set score.
     pub(super) fn hash(self) -> u64 {
-        interleave(LONGITUDE.cell(self.longitude, BITS), LATITUDE.cell(self.latitude, BITS))
+        interleave(
+            LONGITUDE.cell_index(self.longitude, BITS),
+            LATITUDE_AXIS.cell_index(self.latitude, BITS),
+        )
     }
 
-    /// Returns the standard geohash, whose latitudes reach the poles. A score has bits for ten of its letters.
+    /// Returns the standard geohash string, with latitudes up to ±90°. Only ten of its characters are significant.
     pub(super) fn geohash(self) -> [u8; 11] {
         const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-        let hash =
-            interleave(LONGITUDE.cell(self.longitude, BITS), Axis(90.0).cell(self.latitude, BITS));
+        let hash = interleave(
+            LONGITUDE.cell_index(self.longitude, BITS),
+            Axis(90.0).cell_index(self.latitude, BITS),
+        );
         std::array::from_fn(|at| LETTERS[(hash >> 2 << 5 >> (50 - 5 * at) & 31) as usize])
     }
 
@@ -176,9 +180,9 @@ impl Area {
 }
 
 impl Axis {
-    /// Which of 2^`bits` cells holds a coordinate.
+    /// Returns the index of the cell that contains `degrees`, with the axis divided into 2^`bits` cells.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "at most 2^26")]
-    fn cell(self, degrees: f64, bits: u32) -> u32 {
+    fn cell_index(self, degrees: f64, bits: u32) -> u32 {
         ((degrees + self.0) / (2.0 * self.0) * f64::from(1 << bits)) as u32
     }
 
@@ -206,7 +210,7 @@ impl AxisInterval {
         // The edge nearer to the pole spans the most degrees.
         let narrowing = libm::cos(radians(centre.latitude.abs() + north));
         let east = across / EARTH_RADIUS_M / narrowing / RADIANS_PER_DEGREE;
-        [extent(LONGITUDE, centre.longitude, east), extent(LATITUDE, centre.latitude, north)]
+        [extent(LONGITUDE, centre.longitude, east), extent(LATITUDE_AXIS, centre.latitude, north)]
     }
 
     /// Returns the longitudes and latitudes of a polygon, and the metres from `centre` to their farthest corner.
@@ -219,7 +223,7 @@ impl AxisInterval {
             high: vertices.iter().map(of).fold(-axis.0, f64::max),
         };
         let (columns, rows) =
-            (extent(LONGITUDE, |it| it.longitude), extent(LATITUDE, |it| it.latitude));
+            (extent(LONGITUDE, |it| it.longitude), extent(LATITUDE_AXIS, |it| it.latitude));
         let corners = [columns.low, columns.high]
             .map(|longitude| [rows.low, rows.high].map(|latitude| Point { longitude, latitude }));
         let distances = corners.as_flattened().iter().map(|&corner| centre.distance(corner));
@@ -234,7 +238,7 @@ impl AxisInterval {
 
     /// Returns the cell `step` away from the centre's; the grid wraps around.
     fn neighbour_cell(&self, step: i32, bits: u32) -> u32 {
-        let cell = self.axis.cell(self.centre, bits);
+        let cell = self.axis.cell_index(self.centre, bits);
         if step == 0 { cell } else { cell.wrapping_add_signed(step) % (1 << bits) }
     }
 

@@ -6,9 +6,9 @@ mod sketch;
 
 use sunstar_commands::HyperLogLogCommand;
 use sunstar_meter as meter;
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 
-use self::sketch::{REGISTERS, Sketch, describe_runs};
+use self::sketch::{REGISTER_COUNT, Sketch, describe_runs};
 use crate::calls::failure::{Failure, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -16,10 +16,10 @@ use crate::calls::{Args, Handler, Outcome, work};
 
 pub(super) const fn handler(id: HyperLogLogCommand) -> Handler {
     match id {
-        HyperLogLogCommand::PFADD => add,
-        HyperLogLogCommand::PFCOUNT => count,
-        HyperLogLogCommand::PFDEBUG => debug,
-        HyperLogLogCommand::PFMERGE => merge,
+        HyperLogLogCommand::PFADD => pfadd,
+        HyperLogLogCommand::PFCOUNT => pfcount,
+        HyperLogLogCommand::PFDEBUG => pfdebug,
+        HyperLogLogCommand::PFMERGE => pfmerge,
         HyperLogLogCommand::PFSELFTEST => self_test,
     }
 }
@@ -30,9 +30,9 @@ const MERGE_COST: usize = 250;
 /// The cost of one pass over a sketch's registers, in metered instructions.
 const REGISTER_SCAN_COST: u64 = 8_000;
 
-fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn pfadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let value = space.value(args[1])?;
-    let mut sketch = decode(value)?;
+    let mut sketch = decode_sketch(value)?;
     let changed = args[2..].iter().fold(value.is_none(), |changed, element| {
         meter::charge(if sketch.is_dense() { 10 } else { 100 });
         sketch.add(element) || changed
@@ -45,23 +45,23 @@ fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.integer(union(space, &args[1..])?.estimate());
+fn pfcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.integer(union_of_keys(space, &args[1..])?.estimate());
     Ok(())
 }
 
-fn merge(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let bytes = union(space, &args[1..])?.encode();
+fn pfmerge(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let bytes = union_of_keys(space, &args[1..])?.encode();
     space.put_keeping_ttl(args[1], &bytes);
     reply.ok();
     Ok(())
 }
 
 /// Handles `PFDEBUG GETREG | DECODE | ENCODING | TODENSE key`.
-fn debug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn pfdebug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let value =
         space.value(args[2])?.ok_or(static_error("ERR The specified key does not exist"))?;
-    let mut sketch = decode(Some(value))?;
+    let mut sketch = decode_sketch(Some(value))?;
     meter::charge(4 * REGISTER_SCAN_COST);
     let (action, was_sparse) = (args[1].to_ascii_uppercase(), !sketch.is_dense());
     match &action[..] {
@@ -70,7 +70,7 @@ fn debug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
         b"DECODE" => return Err(static_error("ERR HLL encoding is not sparse")),
         b"TODENSE" => reply.integer(was_sparse.into()),
         b"GETREG" => {
-            let mut values = vec![0; REGISTERS.into()];
+            let mut values = vec![0; REGISTER_COUNT.into()];
             sketch.for_each_register(|index, value| values[usize::from(index)] = value);
             reply.array(values.len());
             for value in values {
@@ -109,20 +109,20 @@ fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-fn union<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Failure> {
-    work::check(keys.len() * MERGE_COST)?;
+fn union_of_keys<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Failure> {
+    work::check_limits(keys.len() * MERGE_COST)?;
     meter::charge(REGISTER_SCAN_COST);
-    let mut union = decode(space.look_up_value(keys[0])?)?;
+    let mut union = decode_sketch(space.look_up_value(keys[0])?)?;
     for key in &keys[1..] {
         meter::charge(REGISTER_SCAN_COST);
-        union.merge(&decode(space.look_up_value(key)?)?);
+        union.merge(&decode_sketch(space.look_up_value(key)?)?);
     }
     Ok(union)
 }
 
-fn decode(value: Option<Text<'_>>) -> Result<Sketch<'_>, Failure> {
+fn decode_sketch(value: Option<StrRef<'_>>) -> Result<Sketch<'_>, Failure> {
     // A valid sketch is never stored as a long string, so a long string is decoded as empty and rejected.
-    let value = value.map(|text| text.short().unwrap_or_default());
+    let value = value.map(|text| text.as_short().unwrap_or_default());
     let length = value.map_or(0, <[u8]>::len);
     let sketch = value.map_or(Ok(Sketch::EMPTY), Sketch::decode);
     // The sparse encoding costs more, because its runs are decoded one by one.

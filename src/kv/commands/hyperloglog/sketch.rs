@@ -13,21 +13,22 @@ use std::borrow::Cow;
 use crate::calls::failure::{Failure, static_error};
 
 const INDEX_BITS: u32 = 14;
-pub(super) const REGISTERS: u16 = 1 << INDEX_BITS;
+pub(super) const REGISTER_COUNT: u16 = 1 << INDEX_BITS;
 /// The bits of a hash that remain for counting zeros.
 const RANK_BITS: usize = 64 - INDEX_BITS as usize;
 
 const HEADER_BYTES: usize = 16;
-const DENSE_BYTES: usize = REGISTERS as usize * 6 / 8;
+const DENSE_BYTES: usize = REGISTER_COUNT as usize * 6 / 8;
 const STALE_COUNT_BIT: u64 = 1 << 63;
 
 /// Redis' default for `hll-sparse-max-bytes`.
 const SPARSE_BYTES_MAX: usize = 3_000;
 const SPARSE_VALUE_MAX: u8 = 32;
 
-const NO_HEADER: Failure = static_error("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const BAD_HEADER_ERROR: Failure =
+    static_error("WRONGTYPE Key is not a valid HyperLogLog string value.");
 /// The error for a sparse string whose run lengths do not add up to the register count.
-const CORRUPT: Failure = static_error("INVALIDOBJ Corrupted HLL object detected");
+const CORRUPT_ERROR: Failure = static_error("INVALIDOBJ Corrupted HLL object detected");
 
 /// The registers of a `HyperLogLog`, in sparse or dense form.
 #[derive(Debug)]
@@ -46,9 +47,9 @@ impl<'a> Sketch<'a> {
                 Ok(Self::Dense(Cow::Borrowed(body)))
             }
             Some(([b'H', b'Y', b'L', b'L', 1, ..], body)) => {
-                decode_runs(body).map(Self::Sparse).ok_or(CORRUPT)
+                decode_runs(body).map(Self::Sparse).ok_or(CORRUPT_ERROR)
             }
-            _ => Err(NO_HEADER),
+            _ => Err(BAD_HEADER_ERROR),
         }
     }
 
@@ -75,7 +76,7 @@ impl<'a> Sketch<'a> {
     pub(super) fn make_dense(&mut self) -> &mut Cow<'a, [u8]> {
         if !self.is_dense() {
             let mut packed = vec![0; DENSE_BYTES];
-            self.for_each_register(|index, value| set(&mut packed, index, value));
+            self.for_each_register(|index, value| set_register(&mut packed, index, value));
             *self = Self::Dense(Cow::Owned(packed));
         }
         let Self::Dense(packed) = self else { unreachable!("converted above") };
@@ -87,10 +88,9 @@ impl<'a> Sketch<'a> {
     pub(super) fn add(&mut self, element: &[u8]) -> bool {
         let hash = murmur(element);
         let zeros = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros();
-        self.raise_register(hash as u16 % REGISTERS, zeros as u8 + 1)
+        self.raise_register(hash as u16 % REGISTER_COUNT, zeros as u8 + 1)
     }
 
-    /// Merges `other` into this sketch, which then represents the union.
     pub(super) fn merge(&mut self, other: &Sketch<'_>) {
         if other.is_dense() {
             self.make_dense();
@@ -104,19 +104,18 @@ impl<'a> Sketch<'a> {
         match self {
             Self::Sparse(registers) => registers.iter().copied().for_each(visit),
             Self::Dense(packed) => {
-                let all = (0..REGISTERS).map(|index| (index, get(packed, index)));
+                let all = (0..REGISTER_COUNT).map(|index| (index, get_register(packed, index)));
                 all.filter(|&(_, value)| value > 0).for_each(visit);
             }
         }
     }
 
-    /// The estimated number of distinct elements.
     #[expect(clippy::cast_possible_truncation, reason = "saturates for forged registers")]
     pub(super) fn estimate(&self) -> i64 {
         const ALPHA: f64 = std::f64::consts::LOG2_E / 2.0;
         let mut histogram = [0u16; 64];
         self.for_each_register(|_, value| histogram[usize::from(value)] += 1);
-        let all = f64::from(REGISTERS);
+        let all = f64::from(REGISTER_COUNT);
         let zeros = all - f64::from(histogram.iter().sum::<u16>());
         let saturated = all * tau(1.0 - f64::from(histogram[RANK_BITS + 1]) / all);
         let between = histogram[1..=RANK_BITS].iter().rev();
@@ -137,9 +136,9 @@ impl<'a> Sketch<'a> {
             return true;
         }
         let packed = self.make_dense();
-        let rises = get(packed, index) < value;
+        let rises = get_register(packed, index) < value;
         if rises {
-            set(packed.to_mut(), index, value);
+            set_register(packed.to_mut(), index, value);
         }
         rises
     }
@@ -168,14 +167,14 @@ fn take_run(body: &mut &[u8]) -> Option<(u8, u16)> {
 
 fn decode_runs(mut body: &[u8]) -> Option<Vec<(u16, u8)>> {
     let (mut registers, mut next) = (Vec::with_capacity(body.len().min(SPARSE_BYTES_MAX)), 0);
-    while next < REGISTERS {
+    while next < REGISTER_COUNT {
         let (value, length) = take_run(&mut body)?;
         if value > 0 {
             registers.extend((next..next + length).map(|index| (index, value)));
         }
         next += length;
     }
-    (next == REGISTERS && body.is_empty()).then_some(registers)
+    (next == REGISTER_COUNT && body.is_empty()).then_some(registers)
 }
 
 fn encode_runs(registers: &[(u16, u8)], out: &mut Vec<u8>) {
@@ -192,7 +191,7 @@ fn encode_runs(registers: &[(u16, u8)], out: &mut Vec<u8>) {
         out.push(0x80 | (value - 1) << 2 | (length - 1));
         next = index + u16::from(length);
     }
-    zeros(REGISTERS - next, out);
+    zeros(REGISTER_COUNT - next, out);
 }
 
 /// Returns the offset and value of the three bytes that hold register `index`, and its shift within them.
@@ -201,12 +200,12 @@ fn locate_register(packed: &[u8], index: u16) -> (usize, u32, u16) {
     (at, u32::from_le_bytes([packed[at], packed[at + 1], packed[at + 2], 0]), index % 4 * 6)
 }
 
-fn get(packed: &[u8], index: u16) -> u8 {
+fn get_register(packed: &[u8], index: u16) -> u8 {
     let (_, word, shift) = locate_register(packed, index);
     (word >> shift & 63) as u8
 }
 
-fn set(packed: &mut [u8], index: u16, value: u8) {
+fn set_register(packed: &mut [u8], index: u16, value: u8) {
     let (at, word, shift) = locate_register(packed, index);
     let word = word & !(63 << shift) | u32::from(value) << shift;
     packed[at..at + 3].copy_from_slice(&word.to_le_bytes()[..3]);
@@ -287,10 +286,10 @@ mod tests {
         let bytes = sketch.encode();
         assert!((0..bytes.len()).all(|cut| Sketch::decode(&bytes[..cut]).is_err()));
         let overlong = [&bytes[..HEADER_BYTES], &b"\x7f\xfe".repeat(9)].concat();
-        assert_eq!(Sketch::decode(&overlong).unwrap_err().message(), CORRUPT.message());
+        assert_eq!(Sketch::decode(&overlong).unwrap_err().message(), CORRUPT_ERROR.message());
         for value in [33, 51, 63] {
             let mut sketch = Sketch::EMPTY;
-            (0..REGISTERS).for_each(|index| _ = sketch.raise_register(index, value));
+            (0..REGISTER_COUNT).for_each(|index| _ = sketch.raise_register(index, value));
             assert!(sketch.is_dense() && sketch.estimate() > 1 << 40);
         }
     }

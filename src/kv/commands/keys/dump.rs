@@ -4,7 +4,7 @@ use sunstar_base::limits::LONG_CALL_MAX;
 use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::Usage;
-use sunstar_store::string::{LongString, Text};
+use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
 use super::lifetimes::TtlForm;
@@ -21,10 +21,9 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let entry = space.look_up(args[1]);
     let Some(collection) = entry.and_then(Entry::collection) else {
         match entry.and_then(Entry::text) {
-            Some(Text::Long(string)) => dump_long_string(space, string, reply)?,
-            text => {
-                reply.maybe_bulk(text.and_then(Text::short).map(payload::dump_string).as_deref())
-            }
+            Some(StrRef::Long(string)) => dump_long_string(space, string, reply)?,
+            text => reply
+                .maybe_bulk(text.and_then(StrRef::as_short).map(payload::dump_string).as_deref()),
         }
         return Ok(());
     };
@@ -36,7 +35,7 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     }
     let has_state = collection.kind() == Kind::Stream && space.rules().has_consumer_groups();
     let pending = if has_state { count_pending(&collection) } else { 0 };
-    work::check(collection.len().max(pending))?;
+    work::check_limits(collection.len().max(pending))?;
     // At most two of the three copies (elements, payload and reply) are in memory at a time.
     space.check_working_memory(2 * plain_size + pending * PENDING_ENTRY_BYTES)?;
     let mut copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
@@ -53,24 +52,24 @@ fn dump_long_string(space: &Keyspace<'_>, string: &LongString, reply: &mut Reply
     space.check_memory(string.len())?;
     let (mut dumped, blocks) = (LongString::new(), string.blocks(0..string.len()));
     payload::write_long_string(string.len(), blocks, |bytes| dumped.append(bytes));
-    reply.bulk_range(Text::Long(&dumped), 0..dumped.len());
+    reply.bulk_range(StrRef::Long(&dumped), 0..dumped.len());
     Ok(())
 }
 
 /// Handles `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, checked in Redis' order.
 pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (key, options) = (args[1], RestoreOptions::read(&args[4..])?);
-    if !options.replaces && space.contains(key) {
+    let (key, options) = (args[1], RestoreOptions::parse(&args[4..])?);
+    if !options.replaces_existing && space.contains(key) {
         return Err(static_error("BUSYKEY Target key name already exists."));
     }
-    let ttl = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let ttl = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
     if ttl < 0 {
         return Err(static_error("ERR Invalid TTL value, must be >= 0"));
     }
     // As in Redis, an expiry that overflows counts as being in the past.
     let moment = (ttl != 0).then(|| options.ttl_format.to_deadline(ttl, space).unwrap_or(0));
     let expiry = moment.unwrap_or(0).cast_unsigned();
-    match decode(space, args[3])? {
+    match decode_payload(space, args[3])? {
         _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
         DecodedValue::String(value) => space.put(key, &value, expiry),
         DecodedValue::Collection(collection) => {
@@ -90,7 +89,7 @@ enum DecodedValue {
     Collection(Collection<'static>),
 }
 
-fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Failure> {
+fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Failure> {
     /// Bytes that a compressed payload may expand to before cluster version 4.
     const DECODED_BYTES_MAX: usize = 32 << 20;
     const BAD_FORMAT: Failure = static_error("ERR Bad data format");
@@ -99,9 +98,9 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Failure> {
     space.check_memory(bytes.len())?;
     let size_max = space.free_bytes().min(LONG_CALL_MAX);
     let value = if rules.has_long_values() {
-        payload::read_with_rules(bytes, size_max, newest, rules)
+        payload::read_with_version_rules(bytes, size_max, newest, rules)
     } else {
-        payload::read_up_to(bytes, DECODED_BYTES_MAX, newest)
+        payload::read_legacy(bytes, DECODED_BYTES_MAX, newest)
     };
     let expansion = |decoded: usize| decoded.saturating_sub(bytes.len());
     match value {
@@ -111,10 +110,10 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Failure> {
         }
         Ok(Value::Collection(mut collection)) => {
             collection.shift_deadlines(-space.wall_offset());
-            work::check(collection.elements().len())?;
+            work::check_limits(collection.elements().len())?;
             let expansion = expansion(collection.size());
             let check = |it: &Collection<'_>| {
-                space.check_working_memory(size(it.cost().new(space.rules())) + expansion)
+                space.check_working_memory(size(it.memory_cost().new(space.rules())) + expansion)
             };
             Collection::from_rdb(&collection, rules, check)?
                 .map(DecodedValue::Collection)
@@ -128,7 +127,7 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Failure> {
         Ok(Value::Unsupported(kind)) => {
             Err(over_limit(format!("ERR the type {kind} is not supported")))
         }
-        Err(Error::Checksum | Error::Version(_)) => {
+        Err(Error::Checksum | Error::UnknownVersion(_)) => {
             Err(static_error("ERR DUMP payload version or checksum are wrong"))
         }
         Err(_) => Err(BAD_FORMAT),
@@ -136,20 +135,20 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Failure> {
 }
 
 struct RestoreOptions {
-    replaces: bool,
+    replaces_existing: bool,
     ttl_format: TtlForm,
     access_stats: Option<Usage>,
 }
 
 impl RestoreOptions {
-    fn read(words: &[&[u8]]) -> Result<Self, Failure> {
+    fn parse(words: &[&[u8]]) -> Result<Self, Failure> {
         let mut options =
-            Self { replaces: false, ttl_format: TtlForm::InMillis, access_stats: None };
+            Self { replaces_existing: false, ttl_format: TtlForm::InMillis, access_stats: None };
         let mut words = words.iter();
         while let Some(word) = words.next() {
-            let mut number = || number::integer(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);
+            let mut number = || number::to_i64(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);
             match &word.to_ascii_uppercase()[..] {
-                b"REPLACE" => options.replaces = true,
+                b"REPLACE" => options.replaces_existing = true,
                 b"ABSTTL" => options.ttl_format = TtlForm::AtMillis,
                 b"IDLETIME" if !matches!(options.access_stats, Some(Usage::Frequency(_))) => {
                     let invalid = |_| static_error("ERR Invalid IDLETIME value, must be >= 0");

@@ -59,7 +59,7 @@ pub(crate) fn parse_expiry(
     text: &[u8],
     name: &[u8],
 ) -> Result<u64, Failure> {
-    let number = number::integer(text).ok_or(NOT_AN_INTEGER)?;
+    let number = number::to_i64(text).ok_or(NOT_AN_INTEGER)?;
     let moment = until.to_deadline(number, space).filter(|_| number > 0);
     // A time before the start of log time is clamped to 1, because 0 would mean no expiry.
     let moment = moment.map(|moment| moment.max(1).cast_unsigned());
@@ -69,10 +69,10 @@ pub(crate) fn parse_expiry(
 /// Handles `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`.
 pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let conditions = ExpireConditions::parse(&args[3..])?;
-    let number = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let number = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
     let (key, until) = (args[1], TtlForm::for_command(args.id()));
     let moment = until.to_deadline(number, space).ok_or_else(|| invalid_expiry(args[0]))?;
-    if space.entry(key).is_none_or(|it| !conditions.allow(it.expiry().cast_signed(), moment)) {
+    if space.entry(key).is_none_or(|it| !conditions.allows(it.expiry().cast_signed(), moment)) {
         reply.integer(0);
         return Ok(());
     }
@@ -127,7 +127,7 @@ impl ExpireConditions {
     }
 
     /// Returns whether the expiry `held` may be replaced by `moment`. 0 means no expiry, and compares as infinite.
-    pub(crate) const fn allow(self, held: i64, moment: i64) -> bool {
+    pub(crate) const fn allows(self, held: i64, moment: i64) -> bool {
         !(self.if_no_ttl && held != 0
             || self.if_has_ttl && held == 0
             || self.only_later && (held == 0 || moment <= held)

@@ -7,8 +7,8 @@ pub(super) mod sort;
 use sunstar_base::scope::database_of;
 use sunstar_commands::{GenericCommand, Id};
 use sunstar_store::slots::Usage;
-use sunstar_store::string::Text;
-use sunstar_store::table::{Entry, cost_of, v3_memory_cost};
+use sunstar_store::string::StrRef;
+use sunstar_store::table::{Entry, bytes_of, v3_memory_cost};
 
 use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, SYNTAX, static_error, unknown_subcommand, wrong_arity,
@@ -40,7 +40,7 @@ pub(super) const fn handler(id: GenericCommand) -> Handler {
     }
 }
 
-const SAME_OBJECT: Failure = static_error("ERR source and destination objects are the same");
+const SAME_OBJECT_ERROR: Failure = static_error("ERR source and destination objects are the same");
 
 /// Handles `DEL` and `UNLINK`.
 fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -108,11 +108,10 @@ fn copy_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     space.in_database(database, |space| space.put(to, &value, expiry));
 }
 
-/// Handles `MOVE`.
 fn move_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, database) = (args[1], database_of(args[2]).map_err(static_error)?);
     if database == space.scope.database {
-        return Err(SAME_OBJECT);
+        return Err(SAME_OBJECT_ERROR);
     }
     let moves = space.contains(key) && !space.in_database(database, |space| space.contains(key));
     if moves {
@@ -132,7 +131,7 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
                 database = database_of(words.next().ok_or(SYNTAX)?).map_err(static_error)?;
             }
             b"DB" => {
-                let database = number::integer(words.next().ok_or(SYNTAX)?);
+                let database = number::to_i64(words.next().ok_or(SYNTAX)?);
                 if database.ok_or(NOT_AN_INTEGER)? != 0 {
                     return Err(static_error("ERR DB index is out of range"));
                 }
@@ -141,7 +140,7 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         }
     }
     if from == to && database == space.scope.database {
-        return Err(SAME_OBJECT);
+        return Err(SAME_OBJECT_ERROR);
     }
     let copied = space.look_up(from).is_some()
         && (replaces || !space.in_database(database, |space| space.contains(to)));
@@ -203,8 +202,8 @@ fn encoding(entry: &Entry) -> &'static [u8] {
     if let Some(collection) = entry.collection() {
         return collection.encoding().as_bytes();
     }
-    let Some(value) = entry.text().and_then(Text::short) else { return b"raw" };
-    match number::integer(value) {
+    let Some(value) = entry.text().and_then(StrRef::as_short) else { return b"raw" };
+    match number::to_i64(value) {
         Some(_) => b"int",
         None if value.len() <= EMBSTR_BYTES_MAX => b"embstr",
         None => b"raw",
@@ -212,14 +211,14 @@ fn encoding(entry: &Entry) -> &'static [u8] {
 }
 
 /// Handles `MEMORY USAGE`: replies with the bytes accounted to the key.
-pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn memory_usage(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if !args[1].eq_ignore_ascii_case(b"USAGE") {
         return Err(unknown_subcommand(&args));
     }
     match args[2..] {
         [_] => {}
         [_, word, samples] if word.eq_ignore_ascii_case(b"SAMPLES") => {
-            number::unsigned(samples).ok_or(NOT_AN_INTEGER)?;
+            number::parse_u64(samples).ok_or(NOT_AN_INTEGER)?;
         }
         [] => return Err(wrong_arity(b"memory|usage")),
         _ => return Err(SYNTAX),
@@ -227,7 +226,7 @@ pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let rules = space.rules();
     let cost = |entry: &Entry| {
         if rules.reports_allocated_sizes() {
-            cost_of(entry).new(rules)
+            bytes_of(entry).new(rules)
         } else {
             v3_memory_cost(entry)
         }

@@ -7,9 +7,9 @@ use sunstar_base::Slot;
 use sunstar_commands::Id;
 use sunstar_store::collection::{Collection, Element, Kind};
 use sunstar_store::indexes::{KeyLock, LockMode};
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 
-use crate::calls::arguments::{integer, is_arg, magnitude};
+use crate::calls::arguments::{abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -35,19 +35,19 @@ struct SortOptions<'a> {
 }
 
 pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let mut options = SortOptions::read(space, args)?;
-    let source = source_of(space, args[1])?;
+    let mut options = SortOptions::parse(space, args)?;
+    let source = source_collection(space, args[1])?;
     options.force_set_order(space, source.kind() == Kind::Set);
     let chosen = options.select_elements(space, &source)?;
     let count = chosen.len() * options.get_patterns.len();
-    work::check(count)?;
+    work::check_limits(count)?;
     let mut wanted =
         chosen.iter().flat_map(|&it| options.get_patterns.iter().map(move |&get| (get, it)));
     let Some(destination) = options.store_key else {
         reply.array(count);
         return wanted.try_for_each(|(pattern, element)| {
             reply.maybe_bulk(look_up_pattern(space, pattern, element).as_deref());
-            work::check(0)?;
+            work::check_limits(0)?;
             reply.check_size()
         });
     };
@@ -69,7 +69,7 @@ pub(crate) fn has_patterns(args: Args<'_>) -> bool {
 
 /// Returns whether a script's `SORT … BY` may have to sort a set. Another group would not know that a script called it.
 pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> bool {
-    space.is_scripted
+    space.is_in_script
         && space.rules().orders_distant_sets()
         && args[2..].iter().any(|it| is_arg(it, "BY"))
 }
@@ -79,9 +79,9 @@ pub(crate) fn keys_of_patterns(
     space: &Keyspace<'_>,
     args: Args<'_>,
 ) -> Result<BTreeSet<Vec<u8>>, Failure> {
-    let (options, source) = (SortOptions::read(space, args)?, source_of(space, args[1])?);
+    let (options, source) = (SortOptions::parse(space, args)?, source_collection(space, args[1])?);
     let patterns: Vec<_> = options.by_pattern.into_iter().chain(options.get_patterns).collect();
-    work::check(source.len() * patterns.len())?;
+    work::check_limits(source.len() * patterns.len())?;
     let texts =
         source.iter().map(|it| if source.kind() == Kind::List { it.value } else { it.name });
     let named = texts
@@ -113,7 +113,7 @@ impl SplitSort {
         is_set: bool,
         count_max: usize,
     ) -> Result<Option<Self>, Failure> {
-        let mut options = SortOptions::read(space, args)?;
+        let mut options = SortOptions::parse(space, args)?;
         options.force_set_order(space, is_set);
         let is_own = options.is_unsorted || options.by_pattern.is_none();
         let Some(count) = options.count.filter(|&it| is_own && it <= count_max) else {
@@ -134,7 +134,7 @@ impl SplitSort {
 
 const BY_NOSORT_ARGS: [&[u8]; 2] = [b"BY", b"nosort"];
 
-fn source_of<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, Failure> {
+fn source_collection<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, Failure> {
     let Some(entry) = space.look_up(key) else { return Ok(Collection::new(Kind::List)) };
     entry
         .collection()
@@ -143,7 +143,7 @@ fn source_of<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, 
 }
 
 impl<'a> SortOptions<'a> {
-    fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+    fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
         let (mut options, mut words) = (Self::default(), args[2..].iter().copied());
         while let Some(word) = words.next() {
             let mut next = || words.next().ok_or(SYNTAX);
@@ -152,8 +152,8 @@ impl<'a> SortOptions<'a> {
                 b"ALPHA" => options.alphabetic = true,
                 b"LIMIT" => {
                     let (offset, count) = (next()?, next()?);
-                    options.offset = magnitude(integer(offset)?.max(0));
-                    options.count = usize::try_from(integer(count)?).ok();
+                    options.offset = abs_usize(parse_int(offset)?.max(0));
+                    options.count = usize::try_from(parse_int(count)?).ok();
                 }
                 b"STORE" if args.id() == Id::SORT => options.store_key = Some(next()?),
                 b"BY" => {
@@ -172,7 +172,7 @@ impl<'a> SortOptions<'a> {
 
     /// Sorts a set despite `BY nosort`, because a set has no order of its own that could be stored or shown to a script.
     fn force_set_order(&mut self, space: &Keyspace<'_>, is_set: bool) {
-        if self.is_unsorted && is_set && (self.store_key.is_some() || space.is_scripted) {
+        if self.is_unsorted && is_set && (self.store_key.is_some() || space.is_in_script) {
             (self.is_unsorted, self.alphabetic, self.by_pattern) = (false, true, None);
         }
     }
@@ -266,7 +266,7 @@ fn look_up_pattern(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Opti
         (key, Some(field)) => {
             space.look_up_collection(&key, Kind::Hash).ok()?.get(field).map(Vec::from)
         }
-        (key, None) => space.look_up_value(&key).ok()?.map(Text::to_vec),
+        (key, None) => space.look_up_value(&key).ok()?.map(StrRef::to_vec),
     }?;
     sunstar_meter::surcharge(value.len() as u64 / 16);
     Some(value)

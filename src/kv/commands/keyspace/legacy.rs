@@ -19,7 +19,7 @@ pub(super) fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     for database in (0..DATABASES).filter(|&it| it == own.database || args.id() == Id::FLUSHALL) {
         for slot in all_slots(space)? {
             while space.tables().keys_in(slot, database) > 0 {
-                work::check(0)?;
+                work::check_limits(0)?;
                 space.in_scope(slot, Scope::of(database), |it| {
                     slots::flush(it, args, &mut Reply::default())
                 })?;

@@ -36,13 +36,13 @@ pub(super) fn is_flush(call: Call<'_>) -> bool {
 }
 
 /// Executes a keyspace-wide command on the call's slot range, or on all slots.
-pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let handler = handler(args.id()).ok_or(MALFORMED)?;
     if space.may_cross_groups && space.check_all_slots_readable().is_err() {
         return Err(Failure::Locked);
     }
     let mode = LockMode::new(args.command.is_read());
-    match &space.range {
+    match &space.slot_range {
         // Only the primary slot's range needs a lock. The other ranges were drained of locks.
         Some(range) => space.check_lock(KeyLock::of_slot(*range.start(), mode))?,
         None if space.tables().has_all_slots() && !is_planted(PlantedBug::KeyspaceIgnoresHolds) => {
@@ -99,14 +99,14 @@ fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 }
 
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if !space.rules().scans_within_slots() || space.range.is_some() {
+    if !space.rules().scans_within_slots() || space.slot_range.is_some() {
         return scan_slots(space, args, reply);
     }
     let (cursor, search) =
         (pages::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
     all_slots(space).map(drop)?;
-    let ScanPage { keys, next } = ScanPage::read(space, cursor, &search)?;
-    pages::write_reply(next, keys.into_iter().map(|(_, key)| key), reply)
+    let ScanPage { keys, next_cursor } = ScanPage::read(space, cursor, &search)?;
+    pages::write_reply(next_cursor, keys.into_iter().map(|(_, key)| key), reply)
 }
 
 /// Handles `SCAN` in whole slots, with the next slot as the cursor. Used in slot ranges and before cluster version 5.
@@ -120,7 +120,7 @@ fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Ou
     write_keys(space, slots.into_iter(), &ScanArgs::parse(&args[2..], space.rules())?, reply)
 }
 
-/// Returns the slots that a `SCAN` by whole slots takes, and how many entries they have.
+/// Returns the slots that the next step of a slot-by-slot `SCAN` covers, and their total entry count.
 pub(super) fn next_slots(
     space: &Keyspace<'_>,
     args: Args<'_>,
@@ -129,10 +129,10 @@ pub(super) fn next_slots(
         (slots::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
     let (mut slots, mut entries) = (Vec::new(), 0);
     // Across groups each scan step costs two round trips, so pages are as large as possible.
-    let count = if space.range.is_some() { SCANNED_KEYS_MAX } else { search.count };
+    let count = if space.slot_range.is_some() { SCANNED_KEYS_MAX } else { search.count };
     for slot in all_slots(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
         slots.push(slot);
-        entries += space.tables().slot_sums(slot).1 as u64;
+        entries += space.tables().slot_totals(slot).1 as u64;
         if entries >= count {
             break;
         }
@@ -142,7 +142,7 @@ pub(super) fn next_slots(
 
 fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     // As in Redis, a flush invalidates all client-side caches, which also record missing keys.
-    if let Some(changes) = space.tables_mut().changes_mut() {
+    if let Some(changes) = space.tables_mut().key_changes_mut() {
         changes.invalidate_all();
     }
     if !space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit) {
@@ -150,9 +150,9 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     }
     let own = space.scope.database;
     let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { own..own + 1 };
-    let (mut journaled, may_go_across) = (0, space.may_cross_groups && !space.is_scripted);
+    let (mut journaled, may_go_across) = (0, space.may_cross_groups && !space.is_in_script);
     for slot in all_slots(space)? {
-        let entries = space.tables().slot_sums(slot).1 as u64;
+        let entries = space.tables().slot_totals(slot).1 as u64;
         if entries == 0 {
             continue;
         }
@@ -181,14 +181,14 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 /// the place of one that is removed.
 fn remove_keys(space: &mut Keyspace<'_>) -> Outcome {
     let (slot, stored) = (space.slot, space.physical_database(space.slot));
-    for position in (0..space.tables().slot_sums(slot).1).rev() {
+    for position in (0..space.tables().slot_totals(slot).1).rev() {
         if space.tables().keys_in(slot, space.scope.database) == 0 {
             break;
         }
         let entry = space.tables().slot_entries(slot, position).next();
         if let Some(key) = entry.filter(|it| it.is_key_in(stored)).map(|it| it.key().to_vec()) {
             space.remove(&key);
-            work::check(0)?;
+            work::check_limits(0)?;
             space.check_memory(0)?;
         }
     }

@@ -1,7 +1,7 @@
 //! `SCAN` in a script. Every replica runs it, so its pages must depend only on the keys.
 //!
-//! A cursor is the one that clients get: the slot in the lower 14 bits, and the place in it above them. With 46 bits it has
-//! 14 digits, which is as many as Lua prints of a number.
+//! Cursors have the same format as for clients: the slot in the low 14 bits, and the position within the slot above.
+//! Their 46 bits fit the 14 significant digits that Lua prints.
 
 use sunstar_base::decimal::Decimal;
 use sunstar_base::{SLOT_COUNT, Slot};
@@ -18,12 +18,11 @@ const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 /// The cost of examining and ordering one entry, in metered instructions.
 const ENTRY_SCAN_COST: u64 = 20;
 
-/// The result of one `SCAN` step.
 pub(crate) struct ScanPage<'a> {
     /// The keys, each with the cursor after it.
     pub(crate) keys: Vec<(u64, &'a [u8])>,
     /// The cursor of the next page, or 0 at the end.
-    pub(crate) next: u64,
+    pub(crate) next_cursor: u64,
 }
 
 impl<'a> ScanPage<'a> {
@@ -33,13 +32,13 @@ impl<'a> ScanPage<'a> {
         cursor: u64,
         search: &ScanArgs<'_>,
     ) -> Result<Self, Failure> {
-        let end = space.range.as_ref().map_or(SLOT_COUNT, |range| range.end().number() + 1);
+        let end = space.slot_range.as_ref().map_or(SLOT_COUNT, |range| range.end().number() + 1);
         let (tables, mut left, mut keys) = (space.tables(), size(search.count), Vec::new());
         let (first, mut place) = split_cursor(cursor);
         for slot in (first.number()..end).filter_map(Slot::new) {
             let cursor_at = |place: u32| u64::from(place) << SLOT_BITS | u64::from(slot.number());
             if left == 0 {
-                return Ok(Self { keys, next: cursor_at(0) });
+                return Ok(Self { keys, next_cursor: cursor_at(0) });
             }
             let (entries, has_more) =
                 tables.scan_deterministic(slot, std::mem::take(&mut place), left);
@@ -49,18 +48,20 @@ impl<'a> ScanPage<'a> {
                 entry.is_key_in(stored) && !tables.is_expired(slot, entry) && search.matches(entry)
             });
             keys.extend(found.map(|&(place, entry)| (cursor_at(place), entry.key())));
-            work::check(0)?;
+            work::check_limits(0)?;
             match entries.last() {
-                Some(&(place, _)) if has_more => return Ok(Self { keys, next: cursor_at(place) }),
+                Some(&(place, _)) if has_more => {
+                    return Ok(Self { keys, next_cursor: cursor_at(place) });
+                }
                 _ => left = left.saturating_sub(entries.len()),
             }
         }
-        Ok(Self { keys, next: u64::from(end % SLOT_COUNT) })
+        Ok(Self { keys, next_cursor: u64::from(end % SLOT_COUNT) })
     }
 }
 
 pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, Failure> {
-    sunstar_commands::cursor::read(text).ok_or(static_error("ERR invalid cursor"))
+    sunstar_commands::cursor::parse_strict(text).ok_or(static_error("ERR invalid cursor"))
 }
 
 /// Splits a cursor into its slot and the position within the slot. Accepts any value.

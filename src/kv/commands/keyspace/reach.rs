@@ -14,7 +14,7 @@ pub(super) fn all_slots(
     space: &Keyspace<'_>,
 ) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
-    let numbers = match &space.range {
+    let numbers = match &space.slot_range {
         Some(range) => range.start().number()..range.end().number() + 1,
         None => match space.check_all_slots_readable() {
             Ok(()) => 0..SLOT_COUNT,
@@ -26,19 +26,19 @@ pub(super) fn all_slots(
 }
 
 pub(super) fn is_in_range(space: &Keyspace<'_>, slot: Slot) -> bool {
-    space.range.as_ref().is_none_or(|range| range.contains(&slot))
+    space.slot_range.as_ref().is_none_or(|range| range.contains(&slot))
 }
 
 pub(super) fn entries_in_range(space: &Keyspace<'_>) -> u64 {
-    if space.range.is_none() {
+    if space.slot_range.is_none() {
         return space.tables().entry_count();
     }
     let slots = Slot::all().filter(|&slot| is_in_range(space, slot));
-    slots.map(|slot| space.tables().slot_sums(slot).1 as u64).sum()
+    slots.map(|slot| space.tables().slot_totals(slot).1 as u64).sum()
 }
 
 pub(super) fn check_entries(entries: u64) -> Outcome {
-    work::check(usize::try_from(entries).unwrap_or(usize::MAX))
+    work::check_limits(usize::try_from(entries).unwrap_or(usize::MAX))
 }
 
 pub(super) fn write_keys(
@@ -49,7 +49,7 @@ pub(super) fn write_keys(
 ) -> Outcome {
     let found: Vec<_> =
         slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
-    work::check(0)?;
+    work::check_limits(0)?;
     reply.array(found.len());
     found.iter().try_for_each(|entry| reply.element(entry.key()))
 }

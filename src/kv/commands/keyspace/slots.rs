@@ -1,4 +1,4 @@
-//! Calls on a whole slot, from which a gateway builds Redis' commands on the whole keyspace.
+//! Internal per-slot commands, from which a gateway builds keyspace-wide commands such as `SCAN`.
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::scope::database_of;
@@ -16,10 +16,9 @@ use crate::locks::conflicts::has_prepared_writes;
 /// The most keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
 const FLUSHED_KEYS_MAX: usize = 1_024;
 
-/// About the most keys that one `SCANSLOT` looks at.
+/// The approximate limit on the keys that one `SCANSLOT` examines.
 pub(crate) const SCANNED_KEYS_MAX: u64 = 10_000;
 
-/// The options of a `SCAN`.
 pub(crate) struct ScanArgs<'a> {
     /// The approximate number of keys to examine (`COUNT`).
     pub(crate) count: u64,
@@ -36,7 +35,7 @@ impl<'a> ScanArgs<'a> {
             is_no_values_option(word, None, rules)?;
             let given = words.next().ok_or(SYNTAX)?;
             match &word.to_ascii_uppercase()[..] {
-                b"COUNT" => count = number::integer(given).ok_or(NOT_AN_INTEGER)?,
+                b"COUNT" => count = number::to_i64(given).ok_or(NOT_AN_INTEGER)?,
                 b"MATCH" => pattern = Some(*given),
                 b"TYPE" => type_name = Some(*given),
                 _ => return Err(SYNTAX),
@@ -55,10 +54,9 @@ impl<'a> ScanArgs<'a> {
     }
 }
 
-/// The keys that a scan has found.
 #[derive(Default)]
 struct ScanResult<'a> {
-    keys: Vec<&'a [u8]>,
+    found_keys: Vec<&'a [u8]>,
     bytes: usize,
     /// The number of entries and buckets visited, including empty buckets.
     visited_count: u64,
@@ -83,7 +81,7 @@ impl<'a> ScanResult<'a> {
                     && !tables.is_expired(slot, entry);
                 if is_meant {
                     self.bytes += entry.key().len() + 16;
-                    self.keys.push(entry.key());
+                    self.found_keys.push(entry.key());
                 }
             });
             self.visited_count += 1;
@@ -95,13 +93,13 @@ impl<'a> ScanResult<'a> {
 
     fn is_page_full(&self, search: &ScanArgs<'_>) -> bool {
         self.visited_count >= 2 * search.count
-            || self.keys.len() as u64 >= search.count
+            || self.found_keys.len() as u64 >= search.count
             || self.bytes > SCAN_BYTES_MAX
     }
 
     fn write_keys(&self, reply: &mut Reply) {
-        reply.array(self.keys.len());
-        for key in &self.keys {
+        reply.array(self.found_keys.len());
+        for key in &self.found_keys {
             reply.bulk(key);
         }
     }
@@ -145,7 +143,7 @@ pub(crate) fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
 }
 
 pub(crate) fn parse_cursor(text: &[u8]) -> Result<u32, Failure> {
-    let cursor = number::unsigned(text).and_then(|cursor| u32::try_from(cursor).ok());
+    let cursor = number::parse_u64(text).and_then(|cursor| u32::try_from(cursor).ok());
     cursor.ok_or(static_error("ERR invalid cursor"))
 }
 
@@ -160,7 +158,7 @@ pub(crate) fn served_slots_from(tables: &SlotTables, first: Slot) -> impl Iterat
 const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 4;
 
 /// Handles `COUNTSLOT`: counts the slot's keys. As in Redis, that includes expired keys which are not removed yet.
-pub(crate) fn count(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn count_slot_keys(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(key_count(space, space.slot));
     Ok(())
 }
@@ -168,7 +166,7 @@ pub(crate) fn count(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) ->
 /// Handles `COUNTSLOTS n`: counts the keys in consecutive slots served by this group. Replies with the next slot, the
 /// key count, and the first n non-empty slots.
 pub(crate) fn count_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let wanted = number::unsigned(args[1]).ok_or(NOT_AN_INTEGER)?;
+    let wanted = number::parse_u64(args[1]).ok_or(NOT_AN_INTEGER)?;
     let (tables, mut next) = (space.tables(), space.slot.number());
     let (mut keys, mut held) = (0, Vec::new());
     for slot in served_slots_from(tables, space.slot) {
@@ -223,25 +221,25 @@ pub(crate) fn swap_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
 
 /// Handles `KEYSSLOT n`: the first n keys.
 pub(crate) fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let wanted = number::unsigned(args[1]).ok_or(static_error("ERR Invalid number of keys"))?;
+    let wanted = number::parse_u64(args[1]).ok_or(static_error("ERR Invalid number of keys"))?;
     let mut bytes = 0;
     let live = live_keys(space, space.slot, 0).take(usize::try_from(wanted).unwrap_or(usize::MAX));
-    let keys = live.map(Entry::key).take_while(|key| {
+    let found_keys = live.map(Entry::key).take_while(|key| {
         bytes += key.len() + 16;
         bytes <= CALL_REPLY_MAX / 2
     });
-    let keys: Vec<&[u8]> = keys.collect();
-    ScanResult { keys, ..ScanResult::default() }.write_keys(reply);
+    let found_keys: Vec<&[u8]> = found_keys.collect();
+    ScanResult { found_keys, ..ScanResult::default() }.write_keys(reply);
     Ok(())
 }
 
 /// Handles `RANDOMSLOT [number]`: replies with one key of the slot, selected by the caller's random `number`.
 pub(crate) fn random_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let number = match args.get(1) {
-        Some(number) => number::unsigned(number).ok_or(NOT_AN_INTEGER)?,
-        None => space.origin.log_position.index.0,
+        Some(number) => number::parse_u64(number).ok_or(NOT_AN_INTEGER)?,
+        None => space.log_origin.log_position.index.0,
     };
-    let (_, entries) = space.tables().slot_sums(space.slot);
+    let (_, entries) = space.tables().slot_totals(space.slot);
     let start = number.checked_rem(entries as u64).unwrap_or(0);
     let start = usize::try_from(start).expect("below the number of entries");
     let live = [start, 0].into_iter().find_map(|from| live_keys(space, space.slot, from).next());
@@ -252,7 +250,7 @@ pub(crate) fn random_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
 /// Handles `FLUSHSLOT`: removes the database's keys, up to a limit, and replies with how many remain. Keeps `ONCE` records.
 pub(crate) fn flush(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slot, stored) = (space.slot, space.physical_database(space.slot));
-    if key_count(space, slot) == space.tables().slot_sums(slot).1 {
+    if key_count(space, slot) == space.tables().slot_totals(slot).1 {
         space.tables_mut().clear(slot);
     } else {
         let entries = space.tables().slot_entries(slot, 0).filter(|entry| entry.is_key_in(stored));

@@ -29,7 +29,7 @@ struct FastPathWrite<'a> {
     value: Option<&'a [u8]>,
     /// The TTL in milliseconds, above 0, or `None` for no expiry.
     ttl_ms: Option<i64>,
-    only_new: bool,
+    only_if_absent: bool,
 }
 
 /// Runs a call on the fast path and returns its reply. Returns `None`, with no side effects, if it does not qualify.
@@ -46,7 +46,7 @@ pub(crate) fn maybe_execute(
     // The first two letters of the name rule out most other calls.
     let may_be =
         matches!(call.get(4..6)?, b"SE" | b"EX" | b"PS" | b"PE") && call.len() <= VALUE_MAX;
-    let is_plain = || tables.serves(slot) && !tables.recorder().records_key_events();
+    let is_plain = || tables.serves(slot) && !tables.event_recorder().records_key_events();
     if may_be && is_plain() { execute(tables, slot, nonce, call) } else { None }
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn maybe_execute(
 #[inline(never)]
 fn may_write(tables: &SlotTables, at: Location, nonce: Option<u64>) -> bool {
     let is_entered = nonce.is_none_or(|nonce| {
-        leases::by_owner(tables, at.slot, LockKind::Pipeline, nonce)
+        leases::find_by_owner(tables, at.slot, LockKind::Pipeline, nonce)
             .is_some_and(|it| !leases::needs_renewal(tables, it))
     });
     let locker = LockRequester { owner: nonce, priority: None };
@@ -71,7 +71,7 @@ fn execute(
 ) -> Option<ReplyBytes> {
     let mut arguments = Arguments::new();
     let args = arguments.parse(call)?;
-    let FastPathWrite { key, value, ttl_ms, only_new } = FastPathWrite::parse(args)?;
+    let FastPathWrite { key, value, ttl_ms, only_if_absent } = FastPathWrite::parse(args)?;
     let (at, name) = (Location::of_key(key), Name::of_key(key));
     if at.slot != slot || key.len() > tables.context().key_max() {
         return None;
@@ -89,11 +89,11 @@ fn execute(
         return None;
     }
     let is_there = held.is_some();
-    work::begin(FAST_PATH_WORK_MAX, work::policy_for(tables.context().rules));
+    work::start_meter(FAST_PATH_WORK_MAX, work::policy_for(tables.context().rules));
     work::charge_command(args);
     tables.touch(at, name);
     let reply: &[u8] = match value {
-        Some(_) if only_new && is_there => b"_\r\n",
+        Some(_) if only_if_absent && is_there => b"_\r\n",
         Some(value) => {
             tables.cursor_at(at, name).put_with_expiry(value, expiry);
             b"+OK\r\n"
@@ -111,7 +111,7 @@ fn execute(
 impl<'a> FastPathWrite<'a> {
     #[inline]
     fn parse(args: &[&'a [u8]]) -> Option<Self> {
-        let (key, value, lifetime, only_new) = match *args {
+        let (key, value, lifetime, only_if_absent) = match *args {
             [b"SET", key, value, ref options @ ..] => match *options {
                 [] => (key, Some(value), None, false),
                 [word] if is_arg(word, "NX") => (key, Some(value), None, true),
@@ -133,7 +133,7 @@ impl<'a> FastPathWrite<'a> {
             }
             None => None,
         };
-        Some(Self { key, value, ttl_ms, only_new })
+        Some(Self { key, value, ttl_ms, only_if_absent })
     }
 }
 

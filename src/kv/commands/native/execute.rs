@@ -16,10 +16,10 @@
 //! An expired key counts as absent. A put clears a key's TTL; an append or an increment keeps it.
 
 use sunstar_base::decimal::{self, Decimal};
-use sunstar_store::effects::{DEL, NEW};
+use sunstar_store::effects::{DEL_EVENT, NEW_KEY_EVENT};
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{KeyCursor, SlotTables};
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 use sunstar_store::table::{Entry, Location, Name};
 
 use crate::api::command::{Operation, Status};
@@ -29,18 +29,12 @@ use crate::planted::{PlantedBug, is_planted};
 /// An operation's status and its numeric result.
 pub(crate) type Outcome = (Status, i64);
 
-/// The change that an operation makes to its key.
 #[derive(Clone, Copy, Debug)]
 enum KeyChange<'a> {
-    /// The key stays as it is.
     Keep,
-    /// The key is removed.
     Remove,
-    /// The key is set to this value.
     Put(&'a [u8]),
-    /// The key is set to this number.
     PutNumber(i64),
-    /// These bytes are appended to the key's value.
     Append(&'a [u8]),
 }
 
@@ -63,7 +57,7 @@ pub(crate) fn execute_at(
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) =
-        (tables.recorder().records_key_events(), tables.context().value_max());
+        (tables.event_recorder().records_key_events(), tables.context().value_max());
     if tables.tracks_usage() {
         tables.touch(at, Name::of_key(operation.key()));
     }
@@ -72,7 +66,7 @@ pub(crate) fn execute_at(
         return (Status::WrongType, 0);
     }
     let held = || cursor.entry().map(|it| it.text().unwrap_or_default());
-    let (number, change) = match evaluate(operation, value_max, held) {
+    let (number, change) = match evaluate_operation(operation, value_max, held) {
         Ok(done) => done,
         Err(status) => return (status, 0),
     };
@@ -92,15 +86,15 @@ fn is_wrong_type<'e>(operation: &Operation<'_>, entry: impl FnOnce() -> Option<&
 
 /// Computes an operation's numeric result and its change from the key's current value, or returns a failure status.
 #[inline]
-fn evaluate<'a, 'h>(
+fn evaluate_operation<'a, 'h>(
     operation: &Operation<'a>,
     value_max: usize,
-    held: impl Fn() -> Option<Text<'h>>,
+    held: impl Fn() -> Option<StrRef<'h>>,
 ) -> Result<(i64, KeyChange<'a>), Status> {
     let checked = |length| if length > value_max { Err(Status::ValueTooLarge) } else { Ok(length) };
     match *operation {
         Operation::Append { value, .. } => {
-            let length = checked(held().map_or(0, Text::len) + value.len())?;
+            let length = checked(held().map_or(0, StrRef::len) + value.len())?;
             Ok((i64::try_from(length).expect("at most `value_max`"), KeyChange::Append(value)))
         }
         Operation::Delete { .. } => held().map(|_| (1, KeyChange::Remove)).ok_or(Status::NotFound),
@@ -114,7 +108,7 @@ fn evaluate<'a, 'h>(
         }
         Operation::Compare { .. } => Ok((0, KeyChange::Keep)),
         Operation::Increment { delta, .. } => {
-            let old = held().map_or(Some(0), |text| decimal::read(text.short()?));
+            let old = held().map_or(Some(0), |text| decimal::read(text.as_short()?));
             let new = old.ok_or(Status::NotANumber)?.checked_add(delta).ok_or(Status::Overflow)?;
             Ok((new, KeyChange::PutNumber(new)))
         }
@@ -123,7 +117,7 @@ fn evaluate<'a, 'h>(
     }
 }
 
-fn is_expected(held: Option<Text<'_>>, expected: Option<&[u8]>) -> bool {
+fn is_expected(held: Option<StrRef<'_>>, expected: Option<&[u8]>) -> bool {
     match (held, expected) {
         (Some(held), Some(expected)) => held.equals(expected),
         (held, expected) => held.is_none() && expected.is_none(),
@@ -142,18 +136,17 @@ impl KeyChange<'_> {
         }
     }
 
-    /// Records the keyspace events of a change that is about to be made.
     #[cold]
     fn record_events(self, cursor: &mut KeyCursor<'_>) {
         let label = match self {
             Self::Keep => return,
-            Self::Remove => DEL,
+            Self::Remove => DEL_EVENT,
             Self::Put(_) => (b'$', "set"),
             Self::PutNumber(_) => (b'$', "incrby"),
             Self::Append(_) => (b'$', "append"),
         };
         if cursor.entry().is_none() {
-            cursor.record_event(NEW);
+            cursor.record_event(NEW_KEY_EVENT);
         }
         cursor.record_event(label);
     }
@@ -167,7 +160,6 @@ mod tests {
 
     use super::*;
 
-    /// Runs operations on one key, and returns their outcomes and the key's final value.
     fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
         run_with(Rules::NEWEST, operations)
     }
@@ -180,9 +172,9 @@ mod tests {
         (
             outcomes,
             tables
-                .live(Slot::of_key(key), Name::of_key(key))
+                .live_entry(Slot::of_key(key), Name::of_key(key))
                 .and_then(Entry::text)
-                .map(Text::to_vec),
+                .map(StrRef::to_vec),
         )
     }
 

@@ -31,7 +31,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
         }
         reply.push_raw(&[status.code()]);
         reply.push_raw(&number.to_le_bytes());
-        whole::check_limits(space, reply.len())?;
+        whole::check_call_limits(space, reply.len())?;
     }
     Ok(())
 }

@@ -13,12 +13,12 @@ use std::fmt;
 use std::rc::Rc;
 
 use sunstar_base::{Micros, Time};
-use sunstar_store::table::{Entry, cost_of};
+use sunstar_store::table::{Entry, bytes_of};
 
 use super::link::ResumeContext;
 use crate::calls::memory::size;
 
-/// A core's cache uses at most `CAPACITY` bytes, and at most the gateway's free memory over `FREE_MEMORY_DIVISOR`.
+/// A core's cache is limited to `CAPACITY_BYTES`, and to the gateway's free memory divided by `FREE_MEMORY_DIVISOR`.
 const CAPACITY_BYTES: usize = 8 << 20;
 const FREE_MEMORY_DIVISOR: usize = 32;
 
@@ -35,7 +35,6 @@ pub struct KeyCopyCache(Rc<RefCell<CacheEntries>>);
 #[derive(Default)]
 struct CacheEntries {
     by_key: BTreeMap<Vec<u8>, CacheEntry>,
-    /// The sum of the records' bytes.
     bytes: usize,
 }
 
@@ -45,13 +44,13 @@ struct CacheEntry {
     /// The round trips spent on the key's commands since the gateway last had a copy.
     round_trips: u64,
     /// The number of wasted copies of the key, minus the number of cache hits.
-    misses: u32,
-    cached_values: Option<Values>,
+    wasted_copies: u32,
+    cached_values: Option<KeyValues>,
 }
 
 /// A key's values in all databases, with their content hash.
 #[derive(Clone)]
-pub(super) struct Values {
+pub(super) struct KeyValues {
     pub(super) hash: u64,
     /// The key's entry in each database that has it.
     pub(super) entries: Vec<(u8, Entry)>,
@@ -79,7 +78,7 @@ impl KeyCopyCache {
     pub(super) fn earlier_round_trips(&self, key: &[u8], cost: u64, at: ResumeContext) -> u64 {
         let records = self.0.borrow();
         let record = records.by_key.get(key).filter(|_| records.fits(size(cost), at));
-        record.map_or(0, |it| it.round_trips.unbounded_shr(it.misses))
+        record.map_or(0, |it| it.round_trips.unbounded_shr(it.wasted_copies))
     }
 
     /// Returns the cached copy of `key` if `is_current` accepts its content hash. Otherwise drops the copy.
@@ -87,14 +86,14 @@ impl KeyCopyCache {
         &self,
         key: &[u8],
         is_current: impl FnOnce(u64) -> bool,
-    ) -> Option<Values> {
+    ) -> Option<KeyValues> {
         let CacheEntries { by_key, bytes } = &mut *self.0.borrow_mut();
         let record = by_key.get_mut(key)?;
         if is_current(record.cached_values.as_ref()?.hash) {
-            record.misses = record.misses.saturating_sub(1);
+            record.wasted_copies = record.wasted_copies.saturating_sub(1);
         } else {
             *bytes -= record.cached_values.take()?.bytes();
-            record.misses = record.misses.saturating_add(1);
+            record.wasted_copies = record.wasted_copies.saturating_add(1);
         }
         record.cached_values.clone()
     }
@@ -106,11 +105,11 @@ impl KeyCopyCache {
 
     /// Caches a key's values at the end of a run. Only large collections are cached: the hash of strings and packed
     /// collections is too weak to rely on without a version.
-    pub(super) fn insert(&self, key: &[u8], values: Values, at: ResumeContext) {
+    pub(super) fn insert(&self, key: &[u8], values: KeyValues, at: ResumeContext) {
         let stays = !values.entries.is_empty()
             && values.entries.iter().all(|(_, entry)| entry.large_collection_len().is_some());
         self.update(key, at, |record| {
-            record.misses = record.misses.saturating_add(u32::from(!stays));
+            record.wasted_copies = record.wasted_copies.saturating_add(u32::from(!stays));
             (record.round_trips, record.cached_values) = (0, stays.then_some(values));
         });
     }
@@ -136,13 +135,13 @@ impl CacheEntries {
 
 impl CacheEntry {
     fn bytes(&self, key: &[u8]) -> usize {
-        ENTRY_OVERHEAD_BYTES + key.len() + self.cached_values.as_ref().map_or(0, Values::bytes)
+        ENTRY_OVERHEAD_BYTES + key.len() + self.cached_values.as_ref().map_or(0, KeyValues::bytes)
     }
 }
 
-impl Values {
+impl KeyValues {
     fn bytes(&self) -> usize {
-        self.entries.iter().map(|(_, entry)| size(cost_of(entry).actual)).sum()
+        self.entries.iter().map(|(_, entry)| size(bytes_of(entry).actual)).sum()
     }
 }
 

@@ -15,46 +15,47 @@ use sunstar_base::{Rules, Slot};
 use sunstar_commands::{Command, Id};
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::LogContext;
-use sunstar_store::table::{Entry, cost_of};
+use sunstar_store::table::{Entry, bytes_of};
 
 use super::format::{QUERY_RUN_ANY_SLOT, Response};
 use super::groups::query;
-use super::run::{Run, empty_state};
-use super::shipping::{Source, install, remove_source, send};
+use super::run::{Trial, empty_state};
+use super::shipping::{ValueLocation, remove_source, store_value, transfer_value};
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float};
 use crate::commands::cross::elsewhere::is_nonlocal_sort;
-use crate::commands::cross::replies::{body_of, parse_int, parse_strings};
+use crate::commands::cross::replies::{parse_int, parse_strings, skip_line};
 use crate::commands::keys::sort;
 use crate::state::State;
 
 /// The limit on set members looked up in one round trip.
 const MEMBER_LOOKUPS_MAX: usize = 16_384;
 
-/// The version of the keys that a handler writes. All other keys of its tables have the version 0.
+/// The key version that marks the keys written by a command in the temporary tables. Other keys have version 0.
 const WRITTEN_KEY_VERSION: u64 = 1;
 
 /// Temporary tables on which one multi-slot command runs at the gateway, with the transaction's timestamp.
 struct MultiSlotExecutor<'a> {
-    run: &'a mut Run,
+    run: &'a mut Trial,
     state: State,
     database: u8,
-    is_scripted: bool,
+    is_in_script: bool,
 }
 
 /// Runs a command that needs whole values of several slots. `caller`: the keyspace of the gateway's trial run.
-pub(super) fn combine(
-    run: &mut Run,
+pub(super) fn run_multi_slot(
+    run: &mut Trial,
     caller: &Keyspace<'_>,
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
     let (database, (sources, targets)) = (caller.scope.database, args.read_and_written_keys());
     let state = empty_state(Rules::NEWEST, run.groups.time());
-    let mut workspace = MultiSlotExecutor { run, state, database, is_scripted: caller.is_scripted };
+    let mut workspace =
+        MultiSlotExecutor { run, state, database, is_in_script: caller.is_in_script };
     let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));
     let is_distant = sources.iter().any(|key| workspace.run.remote_size(key).is_some());
     match (args.id(), &targets[..]) {
@@ -75,11 +76,10 @@ pub(super) fn combine(
 impl MultiSlotExecutor<'_> {
     fn keyspace(&mut self) -> Keyspace<'_> {
         let mut space = self.run.keyspace_on(&mut self.state, self.database);
-        space.is_scripted = self.is_scripted;
+        space.is_in_script = self.is_in_script;
         space
     }
 
-    /// Runs the command's handler.
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
         self.state.tables.set_log_context(LogContext {
             version: WRITTEN_KEY_VERSION,
@@ -91,7 +91,7 @@ impl MultiSlotExecutor<'_> {
     /// Executes a single-key command as part of the trial run, outside the temporary tables.
     fn run_on_key(&mut self, database: u8, all: &[&[u8]]) -> Response {
         self.run
-            .execute(database, Args { command: Command::by_call(all[0]).ok_or(MALFORMED)?, all })
+            .execute(database, Args { command: Command::by_name(all[0]).ok_or(MALFORMED)?, all })
     }
 
     fn copy_or_rename(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -110,17 +110,17 @@ impl MultiSlotExecutor<'_> {
             return Ok(());
         }
         let source = match self.run.remote_size(from.key) {
-            Some(_) => Source::Remote(from.key, from),
-            None => Source::Local(
+            Some(_) => ValueLocation::Remote(from.key, from),
+            None => ValueLocation::Local(
                 self.run.entry(from.database, from.key),
                 self.run.context(from.key).now_ms(),
             ),
         };
-        let parcel = send(self.run, &source, to.key)?;
+        let parcel = transfer_value(self.run, &source, to.key)?;
         if args.id() != Id::COPY {
             remove_source(self.run, from, args)?;
         }
-        install(self.run, to, parcel, args)
+        store_value(self.run, to, parcel, args)
     }
 
     /// Runs a storing command on the temporary copy of the sources' slot, and transfers the result to the target's
@@ -139,8 +139,8 @@ impl MultiSlotExecutor<'_> {
         let mut replies =
             run.query_scratch(sources, query(&[QUERY_RUN_ANY_SLOT, &[0; 8], &request]))?;
         reply.push_raw(&replies.pop().ok_or(MALFORMED)??);
-        let parcel = send(run, &Source::Remote(sources[0], target), target.key)?;
-        install(run, target, parcel, args)
+        let parcel = transfer_value(run, &ValueLocation::Remote(sources[0], target), target.key)?;
+        store_value(run, target, parcel, args)
     }
 
     /// Runs a `SORT` of a large source. With `LIMIT`, the source's slot selects the page, so only the page is transferred.
@@ -194,8 +194,12 @@ impl MultiSlotExecutor<'_> {
         for key in targets {
             let entry = self.keyspace().entry(key).cloned();
             if entry.is_none() || is_written(entry.as_ref()) {
-                let parcel = send(self.run, &Source::Local(entry, self.run.groups.time()), key)?;
-                install(self.run, DatabaseKey { database: self.database, key }, parcel, args)?;
+                let parcel = transfer_value(
+                    self.run,
+                    &ValueLocation::Local(entry, self.run.groups.time()),
+                    key,
+                )?;
+                store_value(self.run, DatabaseKey { database: self.database, key }, parcel, args)?;
             }
         }
         Ok(())
@@ -213,15 +217,14 @@ impl MultiSlotExecutor<'_> {
             | Id::ZINTERCARD
             | Id::ZINTERSTORE => sources.iter().copied().min_by_key(|key| {
                 let distant = self.run.remote_size(key);
-                distant.or_else(|| Some(cost_of(&self.run.entry(self.database, key)?).actual))
+                distant.or_else(|| Some(bytes_of(&self.run.entry(self.database, key)?).actual))
             }),
             _ => None,
         }
     }
 
-    /// Copies a key's whole value into the temporary tables.
     fn load_value(&mut self, key: &[u8]) -> Outcome {
-        self.run.download(key)?;
+        self.run.download_key(key)?;
         let behind = self.run.groups.time().wrapping_sub(self.run.context(key).now_ms());
         if let Some(entry) = self.run.entry(self.database, key) {
             self.keyspace().store_copy(key, &entry, entry.expiry(), behind.cast_signed());
@@ -247,7 +250,8 @@ impl MultiSlotExecutor<'_> {
         let mut found = Collection::new(kind);
         for chunk in members.chunks(MEMBER_LOOKUPS_MAX) {
             let response = self.run_on_key(self.database, &[&[name, key], chunk].concat())?;
-            for (member, line) in chunk.iter().zip(body_of(&response).split(|&byte| byte == b'\n'))
+            for (member, line) in
+                chunk.iter().zip(skip_line(&response).split(|&byte| byte == b'\n'))
             {
                 add_member(&mut found, member, line.trim_ascii_end())?;
             }

@@ -4,12 +4,12 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Id};
 
-use super::combining::combine;
+use super::combining::run_multi_slot;
 use super::fills::PushedKeys;
 use super::format::{CACHE_REPLY_CALL, CHECK_WATCH, GET_REPLY, Response};
-use super::groups::{Queries, Target, push_query, query};
+use super::groups::{Queries, ReadView, push_query, query};
 use super::listing::KeyScanState;
-use super::run::Run;
+use super::run::Trial;
 use crate::calls::arguments::split_exec_args;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
@@ -22,7 +22,7 @@ use crate::commands::{keyspace, notifications, scripts};
 
 /// The state of one trial run, stored in its `Keyspace`.
 pub(super) struct TrialRunState {
-    pub(super) run: Run,
+    pub(super) run: Trial,
     pub(super) scan_state: KeyScanState,
     pub(super) pushed_keys: PushedKeys,
     /// The calls that the primary slot runs at commit, each encoded as a length-prefixed argument.
@@ -77,7 +77,7 @@ fn with_run_state<T>(
 fn run_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let link = with_run_state(space, |state, _| state.run.groups.link.clone());
     link.0.borrow_mut().script_time = Some(Micros(0));
-    let outcome = scripts::run(space, args, reply);
+    let outcome = scripts::run_script(space, args, reply);
     link.0.borrow_mut().script_time = None;
     outcome
 }
@@ -101,12 +101,12 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
             return run.fetch(&keys, Queries::new());
         }
         run.fetch_and_mark_used(space.scope.database, &keys)?;
-        combine(run, space, args, reply)
+        run_multi_slot(run, space, args, reply)
     })?;
     if let Some(handler) = apart {
         // Setting the flag for every split command is safe: it affects only pushes and `SADD`, which only moves produce.
         with_run_state(space, |TrialRunState { run, .. }, _| {
-            run.is_moving_element = run.groups.config.rules.carries_elements();
+            run.is_moving_element = run.groups.config.version_rules.carries_elements();
         });
         let outcome = handler(space, args, reply);
         with_run_state(space, |state, _| state.run.is_moving_element = false);
@@ -129,12 +129,12 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         for [key, sign] in &watched {
             push_query(queries.entry(groups.slot_of(key)).or_default(), &[CHECK_WATCH, key, sign]);
         }
-        let replies = groups.send(Target::Committed, queries)?.into_iter().flat_map(|it| it.1);
+        let replies = groups.query(ReadView::Committed, queries)?.into_iter().flat_map(|it| it.1);
         for ([key, sign], response) in watched.iter().zip(replies) {
             let is_same = response? == [1];
             let expected: &[u8] = if is_same { b"*0\r\n" } else { b"_\r\n" };
             let check = call_of([&b"EXEC"[..], b"1", key, sign]);
-            groups.record(groups.slot_of(key), &check, expected, false);
+            groups.add_write(groups.slot_of(key), &check, expected, false);
             is_unchanged &= is_same;
         }
         Ok::<_, Failure>(is_unchanged)
@@ -152,7 +152,7 @@ fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
     let remembered = with_run_state(space, |TrialRunState { run, .. }, _| -> Response {
         let queries = [(run.groups.slot_of(key), query(&[GET_REPLY, key, token, sequence]))];
-        let mut replies = run.groups.send(Target::Committed, queries.into())?;
+        let mut replies = run.groups.query(ReadView::Committed, queries.into())?;
         replies.pop().and_then(|mut it| it.1.pop()).ok_or(MALFORMED)?
     })?;
     if !remembered.is_empty() {

@@ -16,9 +16,9 @@ use sunstar_txn::rehearsal::{Cue, Plan, SlotPayloads};
 use super::dispatch::{TrialRunState, dispatch};
 use super::fills::PushedKeys;
 use super::groups::{Participants, Queries};
-use super::link::{Link, ResumeContext};
+use super::link::{GatewayLink, ResumeContext};
 use super::listing::KeyScanState;
-use super::run::{Run, empty_state, keyspace_on};
+use super::run::{Trial, empty_state, keyspace_on};
 use super::setting::RehearsalConfig;
 use crate::api::limits::Limits;
 use crate::calls::failure::{Failure, MALFORMED, static_limit};
@@ -33,7 +33,7 @@ const LOCK_FREE_ATTEMPTS: u32 = 2;
 /// The number of attempts after which a trial run locks all slots, and so must succeed. Each attempt keeps earlier locks.
 const ATTEMPTS_MAX: u32 = 16;
 
-/// The most that one round trip adds to a script's running time. A longer one was waiting for a lock or a group.
+/// The cap on the script running time counted per round trip. Any excess is spent waiting for a lock or a group.
 const ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
 
 const TOO_MANY_CONFLICTS: Failure =
@@ -44,7 +44,7 @@ pub struct Rehearsal {
     /// The suspended coroutine. `None` before the first `resume`, and after the run has ended.
     task: Option<Task<()>>,
     input: Option<(Vec<u8>, RehearsalConfig)>,
-    link: Link,
+    link: GatewayLink,
     is_abandoned: bool,
 }
 
@@ -60,7 +60,7 @@ impl Rehearsal {
     /// Creates a trial run without starting it. `call` may begin with `SOURCES`.
     pub fn new(call: Vec<u8>, setting: RehearsalConfig) -> Self {
         let input = Some((call, setting));
-        Self { task: None, input, link: Link::default(), is_abandoned: false }
+        Self { task: None, input, link: GatewayLink::default(), is_abandoned: false }
     }
 
     /// Resumes the run with the responses to its last request, until it makes another request or its time slice ends.
@@ -92,7 +92,7 @@ impl Rehearsal {
 
     /// Returns whether this run combines the calls of several clients.
     pub fn has_multiple_clients(&self) -> bool {
-        self.link.0.borrow().is_shared
+        self.link.0.borrow().has_multiple_clients
     }
 
     /// Aborts the run with `error` as its reply. The caller must not resume it again, so nothing is committed.
@@ -152,24 +152,24 @@ impl fmt::Debug for Rehearsal {
 }
 
 /// Retries a call until an attempt passes validation, or until it is cancelled.
-fn retry_loop(call: &[u8], setting: &RehearsalConfig, link: &Link) {
+fn retry_loop(call: &[u8], setting: &RehearsalConfig, link: &GatewayLink) {
     let (list, call) = sources::split(call).unwrap_or((&[], call));
     let script_sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
     let mut script =
         RunInput { args: arguments_of(call).unwrap_or_default(), script_sources, keys: Vec::new() };
-    link.0.borrow_mut().is_shared =
+    link.0.borrow_mut().has_multiple_clients =
         matches!(Envelope::read(&script.args), Some(Envelope::SharedCalls(_)));
     visit_keys(&script.args, &mut |key| {
         script.keys.extend((key.len() <= LONG_KEY_MAX).then(|| key.to_vec()));
     });
     for number in 0..=ATTEMPTS_MAX {
         if number == ATTEMPTS_MAX && setting.slot_ranges.is_none() {
-            _ = link.wait(Cue::Ranges);
+            _ = link.await_gateway(Cue::Ranges);
         }
         if link.0.borrow().is_cancelled || release_scratch_copies(link).is_err() {
             return;
         }
-        let run = Run::new(Participants::new(link.clone(), setting.clone(), number));
+        let run = Trial::new(Participants::new(link.clone(), setting.clone(), number));
         let (state, reply) = script.run(run);
         if setting.slot_ranges.is_none() {
             script.keys.extend(state.run.used_keys().cloned());
@@ -182,12 +182,14 @@ fn retry_loop(call: &[u8], setting: &RehearsalConfig, link: &Link) {
 }
 
 /// Frees the scratch copies of the previous attempt. Each round trip can carry only one request per slot.
-fn release_scratch_copies(link: &Link) -> Result<(), Failure> {
+fn release_scratch_copies(link: &GatewayLink) -> Result<(), Failure> {
     link.leases().end_commit_plan_leases();
     let mut left = link.leases().release();
     while !left.is_empty() {
         let mut slots = BTreeSet::new();
-        link.wait(Cue::Ask(left.extract_if(.., |(slot, _)| slots.insert(*slot)).collect()))?;
+        link.await_gateway(Cue::Ask(
+            left.extract_if(.., |(slot, _)| slots.insert(*slot)).collect(),
+        ))?;
     }
     Ok(())
 }
@@ -212,20 +214,20 @@ fn validate_and_commit(
     link.0.borrow_mut().reply =
         (!is_stale).then(|| reply.map_err(|failure| failure.message().to_owned()));
     meter::begin_call(u64::MAX);
-    let only_reads = run.groups.writers.is_empty() && closing.is_empty();
+    let only_reads = run.groups.written.is_empty() && closing.is_empty();
     if only_reads && number < LOCK_FREE_ATTEMPTS && !link.context().has_locks {
         return !is_stale
             && (is_planted(PlantedBug::RehearsalNotValidated)
                 || run.validate_reads().unwrap_or(false));
     }
-    let (signs, date, writers) = (run.read_sets(), run.groups.time(), run.groups.writers.clone());
+    let (signs, date, writers) = (run.read_sets(), run.groups.time(), run.groups.written.clone());
     let parts = run.into_participants().into_prepare_bodies(signs);
-    link.wait(Cue::Commit(Plan { parts, writers, closing, date, is_stale })).is_err()
+    link.await_gateway(Cue::Commit(Plan { parts, writers, closing, date, is_stale })).is_err()
 }
 
 impl RunInput<'_> {
     /// Runs the call once. The result is an error only if the call exceeds a limit.
-    fn run(&self, mut run: Run) -> (TrialRunState, Result<Vec<u8>, Failure>) {
+    fn run(&self, mut run: Trial) -> (TrialRunState, Result<Vec<u8>, Failure>) {
         meter::begin_call(u64::MAX);
         let begun = self.fetch_known_keys(&mut run);
         let (mut copies, room) = (empty_state(Rules::NEWEST, run.groups.time()), run.free_bytes());
@@ -233,7 +235,7 @@ impl RunInput<'_> {
         let limits = run.groups.limits;
         let mut space = keyspace_on(&mut copies, dispatch, room);
         (space.limits, space.script_sources) = (&limits, self.script_sources.clone());
-        space.origin.log_position.index.0 = run.groups.config.nonce;
+        space.log_origin.log_position.index.0 = run.groups.config.nonce;
         let (scan_state, pushed_keys, commit_calls) =
             (KeyScanState::default(), PushedKeys::default(), Vec::new());
         space.trial_run_state =
@@ -244,8 +246,8 @@ impl RunInput<'_> {
         let outcome = begun.and_then(|()| run_call(&mut space, args, &mut reply));
         let outcome = reply
             .catch_error(0, outcome)
-            .and_then(|()| work::check(0))
-            .and_then(|()| whole::check_reply(&space, &reply));
+            .and_then(|()| work::check_limits(0))
+            .and_then(|()| whole::check_reply_limits(&space, &reply));
         space.append_read_keys(&mut reply);
         let state = space.trial_run_state.take().and_then(|it| it.downcast().ok());
         let state: TrialRunState = *state.expect("it was put there");
@@ -256,11 +258,11 @@ impl RunInput<'_> {
     }
 
     /// Performs the first round trip, which fetches the known keys and determines the run's timestamp.
-    fn fetch_known_keys(&self, run: &mut Run) -> Result<(), Failure> {
+    fn fetch_known_keys(&self, run: &mut Trial) -> Result<(), Failure> {
         let setting = &run.groups.config;
         let slots: Vec<Slot> = match &setting.slot_ranges {
             Some(ranges) => ranges.firsts().collect(),
-            None => self.keys.is_empty().then_some(setting.primary).into_iter().collect(),
+            None => self.keys.is_empty().then_some(setting.primary_slot).into_iter().collect(),
         };
         let keys: Vec<_> = self.keys.iter().map(Vec::as_slice).collect();
         run.fetch(&keys, slots.into_iter().map(|slot| (slot, Vec::new())).collect::<Queries>())?;

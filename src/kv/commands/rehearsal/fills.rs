@@ -1,15 +1,14 @@
-//! Reports to the groups when a trial run of several clients' calls reads a key that it may have filled for a blocked
-//! client.
+//! Detects when a gateway's trial run of several clients' calls reads a key after pushing to it.
 //!
-//! That client must be served before a later call uses the key, so a group refuses a shared plan that fills such a key and uses it
-//! again (`blocking/owed.rs`). But a plan has only writes. So the read is recorded as a write that changes nothing.
+//! A client blocked on the key must be served in between, so a group rejects a shared commit plan that pushes to the
+//! key and uses it again (`blocking/owed.rs`). A plan lists only writes, so the read is recorded as a no-op write.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::call::call_of;
 use sunstar_commands::Id;
 
-use super::run::Run;
+use super::run::Trial;
 use crate::calls::{Args, Outcome};
 
 /// The keys that a trial run may have pushed elements to, and has not read since.
@@ -19,7 +18,7 @@ pub(super) struct PushedKeys(BTreeSet<Vec<u8>>);
 impl PushedKeys {
     /// Tracks the keys of a command that is about to run. `is_planned`: if it writes, it goes into the commit plan
     /// unchanged.
-    pub(super) fn track(&mut self, run: &mut Run, args: Args<'_>, is_planned: bool) -> Outcome {
+    pub(super) fn track(&mut self, run: &mut Trial, args: Args<'_>, is_planned: bool) -> Outcome {
         let reads = args.command.is_read();
         for key in args.keys().filter(|_| reads || !is_planned) {
             if self.0.remove(key) {
@@ -29,7 +28,8 @@ impl PushedKeys {
                 run.record_write(&[key], &request, b":0\r\n", false)?;
             }
         }
-        if !reads && may_add_elements(args.id()) && run.groups.link.0.borrow().is_shared {
+        if !reads && may_add_elements(args.id()) && run.groups.link.0.borrow().has_multiple_clients
+        {
             self.0.extend(args.keys().map(<[u8]>::to_vec));
         }
         Ok(())

@@ -5,7 +5,7 @@ use sunstar_base::call::push_argument;
 use sunstar_store::collection::DiffCursor;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::slots::SlotTables;
-use sunstar_store::table::{Entry, cost_of};
+use sunstar_store::table::{Entry, bytes_of};
 use sunstar_txn::encoding::{take, take_argument, take_word};
 
 use crate::calls::failure::{Failure, formatted, over_limit};
@@ -18,16 +18,16 @@ pub(super) const CHECK_WATCH: &[u8] = b"WATCHED";
 pub(super) const GET_REPLY: &[u8] = b"RECALL";
 
 /// Queries that load data into a slot's temporary copy of a trial run's keys. They have no replies.
-pub(super) const LOAD: &[u8] = b"LOAD";
-pub(super) const LOAD_STAGED: &[u8] = b"STAGED";
+pub(super) const QUERY_LOAD_KEY: &[u8] = b"LOAD";
+pub(super) const QUERY_LOAD_STAGED: &[u8] = b"STAGED";
 pub(super) const REPLAY: &[u8] = b"REPLAY";
 
 /// Queries that run on a slot's scratch copy, which includes the trial run's uncommitted writes.
 pub(super) const QUERY_RUN_COMMAND: &[u8] = b"RUN";
 pub(super) const QUERY_RUN_ANY_SLOT: &[u8] = b"ASIDE";
-pub(super) const DESCRIBE: &[u8] = b"DESCRIBE";
+pub(super) const KEY_INFO: &[u8] = b"DESCRIBE";
 pub(super) const QUERY_VALUE_CHUNK: &[u8] = b"PART";
-pub(super) const LIST: &[u8] = b"LIST";
+pub(super) const LIST_KEYS: &[u8] = b"LIST";
 
 /// The first argument of a `PREPARE` body. An empty body only takes locks.
 pub(super) const PLAN: &[u8] = b"PLAN";
@@ -39,16 +39,15 @@ pub(super) const CACHE_REPLY_CALL: &[u8] = b"REMEMBER";
 /// The approximate size in bytes of each chunk in which a large value is transferred.
 pub(super) const VALUE_CHUNK_BYTES: usize = 512 << 10;
 
-/// The reply to a query.
 pub(super) type Response = Result<Vec<u8>, Failure>;
 
 /// The header of a request (`ASK`) that carries a trial run's queries from the gateway to a slot.
 #[derive(Clone, Copy)]
-pub(super) struct Header {
+pub(super) struct QueryHeader {
     pub(super) context: ExecutionContext,
     /// The ID of the scratch copy, and the number of earlier requests to it.
     pub(super) copy_id: u64,
-    pub(super) reads: u32,
+    pub(super) requests: u32,
     /// Whether the slot must keep its scratch copy for a later request.
     pub(super) keep_copy: bool,
     /// Whether the queries continue in the next request.
@@ -57,13 +56,13 @@ pub(super) struct Header {
 
 /// The header of a slot's response to the queries of a gateway's trial run.
 #[derive(Clone, Copy)]
-pub(super) struct ReplyHead {
+pub(super) struct ReplyHeader {
     pub(super) unix_ms: u64,
     /// The offset from the slot's log time to wall-clock time, in milliseconds.
     pub(super) wall_offset_ms: i64,
     /// The group's instruction limit per call, and the instructions that the queries have used.
     pub(super) work_max: u64,
-    pub(super) work: u64,
+    pub(super) cost: u64,
     /// The most bytes that a call's reply may have in this group.
     pub(super) reply_max: u64,
 }
@@ -78,8 +77,7 @@ pub(super) struct KeySummary {
     pub(super) size: u64,
     /// The clock offset of the key's slot from the queried slot, in milliseconds.
     pub(super) skew_ms: i64,
-    /// One bit for each database that has the key.
-    pub(super) databases: u16,
+    pub(super) db_mask: u16,
     /// The key's whole values by database, if they fit the requested size.
     pub(super) values: Vec<(u8, Chunk)>,
 }
@@ -134,30 +132,36 @@ fn take_words<const N: usize>(bytes: &mut &[u8]) -> Option<[u64; N]> {
     Some(std::array::from_fn(|at| u64::from_le_bytes(words[at])))
 }
 
-impl Header {
+impl QueryHeader {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         self.context.encode(out);
         out.extend(self.copy_id.to_le_bytes());
-        out.extend(self.reads.to_le_bytes());
+        out.extend(self.requests.to_le_bytes());
         out.push(u8::from(self.keep_copy) | u8::from(self.has_more) << 1);
     }
 
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let (context, copy_id) = (ExecutionContext::decode(bytes)?, take_word(bytes)?);
-        let (reads, [flags]) = (u32::from_le_bytes(take(bytes)?), take(bytes)?);
-        Some(Self { context, copy_id, reads, keep_copy: flags & 1 != 0, has_more: flags & 2 != 0 })
+        let (requests, [flags]) = (u32::from_le_bytes(take(bytes)?), take(bytes)?);
+        Some(Self {
+            context,
+            copy_id,
+            requests,
+            keep_copy: flags & 1 != 0,
+            has_more: flags & 2 != 0,
+        })
     }
 }
 
-impl ReplyHead {
+impl ReplyHeader {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
-        let Self { unix_ms, wall_offset_ms, work_max, work, reply_max } = self;
-        write_words([unix_ms, wall_offset_ms.cast_unsigned(), work_max, work, reply_max], out);
+        let Self { unix_ms, wall_offset_ms, work_max, cost, reply_max } = self;
+        write_words([unix_ms, wall_offset_ms.cast_unsigned(), work_max, cost, reply_max], out);
     }
 
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let [unix_ms, ahead, work_max, work, reply_max] = take_words(bytes)?;
-        Some(Self { unix_ms, wall_offset_ms: ahead.cast_signed(), work_max, work, reply_max })
+        let [unix_ms, ahead, work_max, cost, reply_max] = take_words(bytes)?;
+        Some(Self { unix_ms, wall_offset_ms: ahead.cast_signed(), work_max, cost, reply_max })
     }
 }
 
@@ -169,12 +173,12 @@ impl KeySummary {
             hash: hash_key(tables, key),
             removal_hash: content_hash::of_counters(
                 tables.context().rules,
-                [tables.last_purge(), tables.last_removal(slot)],
+                [tables.last_purge(), tables.last_removal_version(slot)],
             ),
             validity: [0, u64::MAX],
             size: 0,
             skew_ms: offsets.get(slot) - offsets.get(asked),
-            databases: 0,
+            db_mask: 0,
             values: Vec::new(),
         };
         let entries: Vec<_> = tables.find_in_dbs(slot, key).collect();
@@ -182,8 +186,8 @@ impl KeySummary {
             let [passed, coming] = tables.deadlines_around(slot, entry);
             all.validity[0] = all.validity[0].max(passed.unwrap_or(0));
             all.validity[1] = all.validity[1].min(coming.unwrap_or(u64::MAX));
-            all.size += cost_of(entry).new(tables.context().rules);
-            all.databases |= 1 << database;
+            all.size += bytes_of(entry).new(tables.context().rules);
+            all.db_mask |= 1 << database;
         }
         if all.size <= bytes_max {
             let parts =
@@ -194,14 +198,14 @@ impl KeySummary {
     }
 
     pub(super) fn has_all_values(&self) -> bool {
-        self.values.len() == self.databases.count_ones() as usize
+        self.values.len() == self.db_mask.count_ones() as usize
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let (mut out, [from, to]) = (Vec::new(), self.validity);
         let offset = self.skew_ms.cast_unsigned();
         write_words([self.hash, self.removal_hash, from, to, self.size, offset], &mut out);
-        out.extend(self.databases.to_le_bytes());
+        out.extend(self.db_mask.to_le_bytes());
         for (database, part) in &self.values {
             out.push(*database);
             part.write(&mut out);
@@ -212,12 +216,12 @@ impl KeySummary {
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;
         let [hash, removal_hash, from, to, size, skew_ms] = take_words(bytes)?;
-        let (databases, mut values) = (u16::from_le_bytes(take(bytes)?), Vec::new());
+        let (db_mask, mut values) = (u16::from_le_bytes(take(bytes)?), Vec::new());
         while let Some([database]) = take(bytes) {
             values.push((database, Chunk::take(bytes)?));
         }
         let (validity, skew_ms) = ([from, to], skew_ms.cast_signed());
-        Some(Self { hash, removal_hash, validity, size, skew_ms, databases, values })
+        Some(Self { hash, removal_hash, validity, size, skew_ms, db_mask, values })
     }
 }
 

@@ -9,8 +9,10 @@ use sunstar_store::encoding::content_hash;
 use sunstar_txn::dating::SKEW_MAX_MS;
 use sunstar_txn::rehearsal::{Cue, SlotPayloads};
 
-use super::format::{Header, PLAN, REPLAY, ReplyHead, Response, digest_of_write, take_response};
-use super::link::Link;
+use super::format::{
+    PLAN, QueryHeader, REPLAY, ReplyHeader, Response, digest_of_write, take_response,
+};
+use super::link::GatewayLink;
 use super::setting::RehearsalConfig;
 use crate::api::limits::Limits;
 use crate::calls::failure::Failure;
@@ -30,7 +32,7 @@ const ENVELOPE_BYTES: usize = 160;
 /// The limit on retries for a stale timestamp. A call that picks different keys each time could retry forever.
 const TIMESTAMP_RETRIES_MAX: u32 = 2;
 
-/// The failure that ends a run which has to be repeated.
+/// The failure that aborts a gateway's trial run so that it is retried.
 pub(super) const STALE_RUN_ERROR: Failure = Failure::Locked;
 
 /// Encoded queries by target slot.
@@ -38,8 +40,7 @@ pub(super) type Queries = BTreeMap<Slot, Vec<u8>>;
 
 /// The view of the data that a batch of queries reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Target {
-    /// The slots' committed data.
+pub(super) enum ReadView {
     Committed,
     /// The slots' committed data, read from replicas that are guaranteed to be up to date.
     LatestCommitted,
@@ -48,22 +49,20 @@ pub(super) enum Target {
 }
 
 pub(super) struct Participants {
-    pub(super) link: Link,
+    pub(super) link: GatewayLink,
     pub(super) config: RehearsalConfig,
     /// The participants by slot or, with ranges, by the first slot of each range.
-    all: BTreeMap<Slot, Participant>,
+    by_slot: BTreeMap<Slot, Participant>,
     /// The slots that have writes, in the order of their first write.
-    pub(super) writers: Vec<Slot>,
+    pub(super) written: Vec<Slot>,
     /// The run's timestamp, and the reference clock against which other slots' clocks are compared.
     time: Option<(u64, ClockSample)>,
-    /// The total size of the recorded writes.
     pub(super) bytes: usize,
     /// The strictest per-call limits that the groups have reported.
     pub(super) limits: Limits,
     /// The ID of the most recently allocated scratch copy.
     last_copy_id: u64,
-    /// The number of earlier attempts of this trial run.
-    attempt: u32,
+    retries: u32,
     /// Whether the run must be retried: a key has changed, a scratch copy was lost, or the timestamp is too early.
     pub(super) is_stale: bool,
 }
@@ -80,7 +79,7 @@ pub(super) struct Participant {
     /// The total size and count of the writes already applied to the slot's scratch copy.
     replayed_writes: (usize, u64),
     /// Queries that load keys into the scratch copy, to be sent before the next request's own queries.
-    pub(super) loads: Vec<u8>,
+    pub(super) to_load: Vec<u8>,
     /// The ID and request count of the scratch copy that the slot is keeping, if any.
     scratch_copy: Option<(u64, u32)>,
     /// Whether the scratch copy differs from the slot's real keys, and so must be kept until the run ends.
@@ -110,11 +109,22 @@ impl ClockSample {
 
 impl Participants {
     /// Creates the participant set for a new attempt. `number`: the count of earlier attempts.
-    pub(super) fn new(link: Link, config: RehearsalConfig, attempt: u32) -> Self {
-        let last_copy_id = content_hash::of_words(config.nonce, &[attempt.into()]);
-        let (all, writers, time, bytes, is_stale) = Default::default();
+    pub(super) fn new(link: GatewayLink, config: RehearsalConfig, retries: u32) -> Self {
+        let last_copy_id = content_hash::of_words(config.nonce, &[retries.into()]);
+        let (by_slot, written, time, bytes, is_stale) = Default::default();
         let limits = Limits { work_max: u64::MAX, ..Limits::STANDARD };
-        Self { link, config, all, writers, time, bytes, limits, last_copy_id, attempt, is_stale }
+        Self {
+            link,
+            config,
+            by_slot,
+            written,
+            time,
+            bytes,
+            limits,
+            last_copy_id,
+            retries,
+            is_stale,
+        }
     }
 
     pub(super) const fn has_ranges(&self) -> bool {
@@ -131,13 +141,14 @@ impl Participants {
     }
 
     pub(super) fn participant(&mut self, slot: Slot) -> &mut Participant {
-        self.all.entry(slot).or_default()
+        self.by_slot.entry(slot).or_default()
     }
 
     /// Chooses the run's timestamp: the latest clock reading of the slots queried so far, ignoring skewed clocks.
     pub(super) fn choose_timestamp(&mut self) -> u64 {
-        let clocks = || self.all.values().filter_map(|it| it.clock);
-        let first = self.all.get(&self.config.primary).and_then(|it| it.clock).or(clocks().next());
+        let clocks = || self.by_slot.values().filter_map(|it| it.clock);
+        let first =
+            self.by_slot.get(&self.config.primary_slot).and_then(|it| it.clock).or(clocks().next());
         let first = first.expect("a slot was asked");
         let dates = clocks().filter(|it| it.agrees_with(first)).map(|it| it.unix_ms);
         self.time.insert((dates.max().unwrap_or(first.unix_ms), first)).0
@@ -149,30 +160,36 @@ impl Participants {
 
     /// Returns the context of commands in a slot whose time is `offset` milliseconds ahead of that of `slot`.
     pub(super) fn context(&self, slot: Slot, offset: i64) -> ExecutionContext {
-        let own = self.all.get(&slot).and_then(|it| it.clock);
+        let own = self.by_slot.get(&slot).and_then(|it| it.clock);
         let (date, ahead) = own.zip(self.time).map_or((0, 0), |(own, (date, first))| {
             (if own.agrees_with(first) { date } else { own.unix_ms }, own.wall_offset_ms - offset)
         });
         // Each slot numbers its writes from 0, so with one seed all slots would draw the same numbers.
         let seed = content_hash::of_words(0, &[self.config.nonce, slot.number().into()]);
-        ExecutionContext::at(date, ahead, seed, self.config.string_bytes_max as u64)
+        ExecutionContext::for_trial_run(date, ahead, seed, self.config.string_bytes_max as u64)
     }
 
     /// Returns how many milliseconds after the run's timestamp `slot` was last read. 0 if a retry would not help, or if
     /// locks rule out concurrent writes.
     pub(super) fn read_lag_ms(&self, slot: Slot) -> u64 {
-        if self.time.is_none() || self.has_ranges() || self.attempt >= TIMESTAMP_RETRIES_MAX {
+        if self.time.is_none() || self.has_ranges() || self.retries >= TIMESTAMP_RETRIES_MAX {
             return 0;
         }
-        self.all
+        self.by_slot
             .get(&slot)
             .map_or(0, |it| it.read_at.saturating_sub(self.context(slot, 0).unix_ms()))
     }
 
     /// Records a write and its reply. `is_replayed`: the write was already applied to the slot's scratch copy.
-    pub(super) fn record(&mut self, slot: Slot, request: &[u8], reply: &[u8], is_replayed: bool) {
-        let own = self.all.entry(slot).or_default();
-        self.writers.extend((own.write_count == 0).then_some(slot));
+    pub(super) fn add_write(
+        &mut self,
+        slot: Slot,
+        request: &[u8],
+        reply: &[u8],
+        is_replayed: bool,
+    ) {
+        let own = self.by_slot.entry(slot).or_default();
+        self.written.extend((own.write_count == 0).then_some(slot));
         self.bytes += size_of::<u32>() + request.len();
         push_argument(&mut own.writes, request);
         own.writes_digest =
@@ -185,7 +202,7 @@ impl Participants {
 
     /// Discards the writes, because the run has exceeded a limit and must have no effect.
     pub(super) fn discard_writes(&mut self) {
-        for slot in std::mem::take(&mut self.writers) {
+        for slot in std::mem::take(&mut self.written) {
             let own = self.participant(slot);
             (own.writes, own.write_count, own.writes_digest) = Default::default();
         }
@@ -193,12 +210,12 @@ impl Participants {
 
     /// Builds the `PREPARE` body for each slot that has writes or key hashes to validate, slots with writes first.
     pub(super) fn into_prepare_bodies(mut self, mut signs: Queries) -> SlotPayloads {
-        let mut slots = std::mem::take(&mut self.writers);
-        slots.extend(signs.keys().filter(|slot| self.all[slot].write_count == 0));
+        let mut slots = std::mem::take(&mut self.written);
+        slots.extend(signs.keys().filter(|slot| self.by_slot[slot].write_count == 0));
         let parts = slots.into_iter().map(|slot| {
             let mut head = Vec::new();
             self.context(slot, 0).encode(&mut head);
-            let own = self.all.remove(&slot).expect("it was asked");
+            let own = self.by_slot.remove(&slot).expect("it was asked");
             let scratch = own.scratch_copy.map_or(0, |(number, _)| number);
             self.link.leases().mark_in_commit_plan(scratch);
             head.extend([own.writes_digest, scratch].into_iter().flat_map(u64::to_le_bytes));
@@ -222,21 +239,20 @@ impl Participants {
         slot: Slot,
         queries: Vec<u8>,
     ) -> Result<(Vec<Response>, (u64, u32)), Failure> {
-        let mut all = self.exchange(Target::Scratch, Queries::from([(slot, queries)]))?;
-        let Exchange { header, replies, .. } = all.pop().expect("one was asked");
-        Ok((replies, (header.copy_id, header.reads)))
+        let mut all = self.exchange(ReadView::Scratch, Queries::from([(slot, queries)]))?;
+        let QueryBatch { header, replies, .. } = all.pop().expect("one was asked");
+        Ok((replies, (header.copy_id, header.requests)))
     }
 
-    /// Queries slots, and returns the replies of each.
-    pub(super) fn send(
+    pub(super) fn query(
         &mut self,
-        target: Target,
+        target: ReadView,
         queries: Queries,
     ) -> Result<Vec<(Slot, Vec<Response>)>, Failure> {
         Ok(self.exchange(target, queries)?.into_iter().map(|it| (it.slot, it.replies)).collect())
     }
 
-    fn exchange(&mut self, target: Target, queries: Queries) -> Result<Vec<Exchange>, Failure> {
+    fn exchange(&mut self, target: ReadView, queries: Queries) -> Result<Vec<QueryBatch>, Failure> {
         let mut all: Vec<_> = queries.into_iter().map(|it| self.begin(target, it)).collect();
         let fragment_max = self.config.call_bytes_max.saturating_sub(ENVELOPE_BYTES).max(1);
         let mut open: Vec<_> = all.iter_mut().collect();
@@ -246,7 +262,7 @@ impl Participants {
                 self.link.leases().begin(exchange.slot, exchange.header.copy_id);
             }
             let sent_at = self.link.context().now;
-            let cue = if target == Target::LatestCommitted { Cue::Validate } else { Cue::Ask };
+            let cue = if target == ReadView::LatestCommitted { Cue::Validate } else { Cue::Ask };
             let mut receipts: Queries = self.round_trip(cue(bodies))?.into_iter().collect();
             for exchange in open.iter().filter(|it| !it.keeps_scratch_copy()) {
                 self.link.leases().end(exchange.header.copy_id);
@@ -255,21 +271,21 @@ impl Participants {
             for exchange in &mut open {
                 let receipt = receipts.remove(&exchange.slot).unwrap_or_default();
                 let mut rest = &receipt[..];
-                let Some(ReplyHead { unix_ms, wall_offset_ms, work_max, work, reply_max }) =
-                    ReplyHead::decode(&mut rest)
+                let Some(ReplyHeader { unix_ms, wall_offset_ms, work_max, cost, reply_max }) =
+                    ReplyHeader::decode(&mut rest)
                 else {
                     self.is_stale = true;
                     return Err(STALE_RUN_ERROR);
                 };
-                meter::charge_bytes(work, receipt.len());
+                meter::charge_bytes(cost, receipt.len());
                 self.limits.work_max = self.limits.work_max.min(work_max);
                 self.limits.long_reply_max = self.limits.long_reply_max.min(size(reply_max));
                 let own = self.participant(exchange.slot);
                 own.clock.get_or_insert(ClockSample { unix_ms, wall_offset_ms, interval });
                 own.read_at = unix_ms;
-                exchange.header.reads += 1;
-                if target == Target::Scratch && own.keeps_scratch_copy {
-                    own.scratch_copy = Some((exchange.header.copy_id, exchange.header.reads));
+                exchange.header.requests += 1;
+                if target == ReadView::Scratch && own.keeps_scratch_copy {
+                    own.scratch_copy = Some((exchange.header.copy_id, exchange.header.requests));
                 }
                 exchange.replies.extend(std::iter::from_fn(|| take_response(&mut rest)));
                 if let Some(Err(failure)) = exchange.replies.last().filter(|it| is_limit_error(it))
@@ -283,13 +299,14 @@ impl Participants {
     }
 
     /// Starts the exchange with one slot, prepending the loads and writes that its scratch copy lacks.
-    fn begin(&mut self, target: Target, (slot, mut queries): (Slot, Vec<u8>)) -> Exchange {
+    fn begin(&mut self, target: ReadView, (slot, mut queries): (Slot, Vec<u8>)) -> QueryBatch {
         self.last_copy_id = self.last_copy_id.wrapping_add(1);
         let (context, fresh) = (self.context(slot, 0), (self.last_copy_id, 0));
-        let (own, is_copy) = (self.participant(slot), target == Target::Scratch);
-        let (copy_id, reads) = own.scratch_copy.take_if(|_| is_copy).unwrap_or(fresh);
+        let (own, is_copy) = (self.participant(slot), target == ReadView::Scratch);
+        let (copy_id, requests) = own.scratch_copy.take_if(|_| is_copy).unwrap_or(fresh);
         if is_copy {
-            let (mut first, (bytes, count)) = (std::mem::take(&mut own.loads), own.replayed_writes);
+            let (mut first, (bytes, count)) =
+                (std::mem::take(&mut own.to_load), own.replayed_writes);
             if count < own.write_count {
                 push_query(&mut first, &[REPLAY, &count.to_le_bytes(), &own.writes[bytes..]]);
                 own.replayed_writes = (own.writes.len(), own.write_count);
@@ -297,28 +314,28 @@ impl Participants {
             queries.splice(..0, first);
         }
         let keep_copy = is_copy && own.keeps_scratch_copy;
-        let header = Header { context, copy_id, reads, keep_copy, has_more: false };
-        Exchange { slot, header, queries, sent_bytes: 0, replies: Vec::new() }
+        let header = QueryHeader { context, copy_id, requests, keep_copy, has_more: false };
+        QueryBatch { slot, header, queries, sent_bytes: 0, replies: Vec::new() }
     }
 
     /// Suspends the run while the gateway performs a round trip, and charges that to the work meter.
     pub(super) fn round_trip(&self, cue: Cue) -> Result<SlotPayloads, Failure> {
         meter::charge(if self.has_ranges() { LOCKED_ROUND_TRIP_COST } else { ROUND_TRIP_COST });
-        work::check(0)?;
-        self.link.wait(cue)
+        work::check_limits(0)?;
+        self.link.await_gateway(cue)
     }
 }
 
 /// The queries for one slot and their replies. Long queries are split over several requests.
-struct Exchange {
+struct QueryBatch {
     slot: Slot,
-    header: Header,
+    header: QueryHeader,
     queries: Vec<u8>,
     sent_bytes: usize,
     replies: Vec<Response>,
 }
 
-impl Exchange {
+impl QueryBatch {
     /// Returns whether the slot is told to keep its scratch copy after the current read.
     const fn keeps_scratch_copy(&self) -> bool {
         self.header.keep_copy || self.header.has_more

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use sunstar_base::Slot;
 use sunstar_txn::rehearsal::SlotPayloads;
 
-use super::format::Header;
+use super::format::QueryHeader;
 use crate::commands::cross::prepared::ExecutionContext;
 
 /// The leases by scratch copy ID. A run has at most one per slot, plus one that reassembles long queries.
@@ -21,12 +21,12 @@ struct ScratchLease {
 }
 
 impl ScratchLeases {
-    /// Records that the slot may keep this copy from now on.
+    /// Records that `slot` may now hold the temporary copy of keys with the ID `scratch`.
     pub(super) fn begin(&mut self, slot: Slot, scratch: u64) {
         self.0.insert(scratch, ScratchLease { slot, is_in_commit_plan: false });
     }
 
-    /// Records that the slot has not kept this copy.
+    /// Stops tracking the temporary key copy with the ID `scratch`, because its slot has discarded it.
     pub(super) fn end(&mut self, scratch: u64) {
         self.0.remove(&scratch);
     }
@@ -43,8 +43,8 @@ impl ScratchLeases {
     /// Ends all leases, and returns for each an `ASK` request that makes the slot discard its scratch copy.
     pub(super) fn release(&mut self) -> SlotPayloads {
         let bodies = std::mem::take(&mut self.0).into_iter().map(|(copy_id, lease)| {
-            let (context, mut body) = (ExecutionContext::at(0, 0, 0, 0), Vec::new());
-            Header { context, copy_id, reads: 0, keep_copy: false, has_more: false }
+            let (context, mut body) = (ExecutionContext::for_trial_run(0, 0, 0, 0), Vec::new());
+            QueryHeader { context, copy_id, requests: 0, keep_copy: false, has_more: false }
                 .encode(&mut body);
             (lease.slot, body)
         });

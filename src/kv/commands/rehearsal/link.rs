@@ -38,10 +38,9 @@ pub(super) struct Mailbox {
     /// The encoded activity records of the last attempt's scripts.
     pub(super) script_notes: Vec<u8>,
     pub(super) leases: ScratchLeases,
-    /// For how long the present script has run; `None` between scripts.
+    /// The running time of the current script; `None` between scripts.
     pub(super) script_time: Option<Micros>,
-    /// Whether the run combines the calls of several clients.
-    pub(super) is_shared: bool,
+    pub(super) has_multiple_clients: bool,
     /// The call has begun an `EXEC`.
     pub(super) is_transaction: bool,
     /// Whether the gateway has dropped the run.
@@ -49,11 +48,11 @@ pub(super) struct Mailbox {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Link(pub(super) Rc<RefCell<Mailbox>>);
+pub(super) struct GatewayLink(pub(super) Rc<RefCell<Mailbox>>);
 
-impl Link {
+impl GatewayLink {
     /// Suspends the run until the gateway has performed the request `cue`.
-    pub(super) fn wait(&self, cue: Cue) -> Result<SlotPayloads, Failure> {
+    pub(super) fn await_gateway(&self, cue: Cue) -> Result<SlotPayloads, Failure> {
         self.0.borrow_mut().request = Some(cue);
         meter::pause();
         let mut mailbox = self.0.borrow_mut();

@@ -12,15 +12,15 @@ use sunstar_commands::Id;
 use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::rehearsal::Cue;
 
-use super::format::{LIST, QUERY_RUN_COMMAND};
-use super::groups::{Queries, Target, query};
-use super::run::{Run, empty_state};
+use super::format::{LIST_KEYS, QUERY_RUN_COMMAND};
+use super::groups::{Queries, ReadView, query};
+use super::run::{Trial, empty_state};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::cross::everywhere::merge;
+use crate::commands::cross::everywhere::merge_range_replies;
 use crate::commands::cross::replies::parse_strings;
 use crate::commands::keyspace::pages;
 use crate::commands::keyspace::slots::{SCANNED_KEYS_MAX, ScanArgs};
@@ -34,13 +34,13 @@ const CACHED_KEYS_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct KeyScanState {
-    /// The database and the options of the scan that was read ahead, and the last cursor that the script got.
+    /// The encoded database and options of the prefetched `SCAN`, and the last cursor returned to the script.
     last_scan: (Vec<u8>, u64),
     /// The keys that were read ahead, each with the cursor after it, and the cursor after all of them.
     buffer: VecDeque<(u64, Vec<u8>)>,
     next_cursor: u64,
     /// The number of entries that the last read-ahead request scanned.
-    count: u64,
+    scanned: u64,
     /// The keys of the last `SCAN` or `KEYS` reply, starting at the first one not yet fetched.
     last_keys: VecDeque<Vec<u8>>,
 }
@@ -49,7 +49,7 @@ impl KeyScanState {
     /// Runs a command on the whole keyspace. `call`: the command, or `KEYSPACE` with it.
     pub(super) fn run(
         &mut self,
-        run: &mut Run,
+        run: &mut Trial,
         caller: &Keyspace<'_>,
         call: Args<'_>,
         args: Args<'_>,
@@ -67,7 +67,7 @@ impl KeyScanState {
         let firsts = require_locked_ranges(run)?;
         if !args.command.is_read() {
             for first in firsts {
-                run.groups.record(first, &request, b"+OK\r\n", false);
+                run.groups.add_write(first, &request, b"+OK\r\n", false);
             }
             *self = Self::default();
             run.evict_keys(0);
@@ -76,18 +76,18 @@ impl KeyScanState {
         let ordinal = caller.random_below(usize::MAX) as u64;
         let queries = query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), &request]);
         let queries: Queries = firsts.into_iter().map(|first| (first, queries.clone())).collect();
-        let replies = run.groups.send(Target::Scratch, queries)?.into_iter().flat_map(|it| it.1);
+        let replies = run.groups.query(ReadView::Scratch, queries)?.into_iter().flat_map(|it| it.1);
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
         run.check_memory(3 * replies.iter().map(Vec::len).sum::<usize>())?;
         if args.id() == Id::KEYS {
             self.last_keys = replies.iter().flat_map(|response| parse_strings(response)).collect();
         }
-        merge(caller, args.id(), &replies, reply)
+        merge_range_replies(caller, args.id(), &replies, reply)
     }
 
     fn scan(
         &mut self,
-        run: &mut Run,
+        run: &mut Trial,
         caller: &Keyspace<'_>,
         args: Args<'_>,
         reply: &mut Reply,
@@ -98,7 +98,7 @@ impl KeyScanState {
         let scan = (Scope::of(database).around(&call_of(&args[2..])), cursor);
         let goes_on = cursor != 0 && scan == self.last_scan;
         if !goes_on || self.buffer.is_empty() {
-            self.count = if goes_on { (4 * self.count).min(SCANNED_KEYS_MAX) } else { count };
+            self.scanned = if goes_on { (4 * self.scanned).min(SCANNED_KEYS_MAX) } else { count };
             self.buffer.clear();
             self.read_ahead(run, database, cursor, &args[2..])?;
         }
@@ -120,13 +120,13 @@ impl KeyScanState {
 
     fn read_ahead(
         &mut self,
-        run: &mut Run,
+        run: &mut Trial,
         database: u8,
         cursor: u64,
         options: &[&[u8]],
     ) -> Outcome {
         run.evict_keys(CACHED_KEYS_MAX);
-        let head = [LIST, &cursor.to_le_bytes(), &self.count.to_le_bytes(), &[database]];
+        let head = [LIST_KEYS, &cursor.to_le_bytes(), &self.scanned.to_le_bytes(), &[database]];
         let slot = run.groups.query_slot(pages::split_cursor(cursor).0);
         let (mut replies, _) = run.groups.query_scratch(slot, query(&[&head, options].concat()))?;
         let response = replies.pop().ok_or(MALFORMED)??;
@@ -137,8 +137,9 @@ impl KeyScanState {
         Ok(())
     }
 
-    /// Prefetches for a command on these keys. If the first was listed and is not fetched yet, the keys listed after it are fetched too.
-    pub(super) fn prefetch_listed(&mut self, run: &mut Run, keys: &[&[u8]]) -> Outcome {
+    /// Prefetches keys for a command. If `keys[0]` was returned by the last `SCAN` or `KEYS` and is not fetched yet,
+    /// the keys that follow it in that listing are fetched too.
+    pub(super) fn prefetch_listed(&mut self, run: &mut Trial, keys: &[&[u8]]) -> Outcome {
         if self.last_keys.is_empty() || run.knows_key(keys[0]) {
             return Ok(());
         }
@@ -159,20 +160,20 @@ impl KeyScanState {
 }
 
 /// Returns the first slot of each locked range. If none are locked, aborts the run so that it restarts with the locks.
-fn require_locked_ranges(run: &Run) -> Result<Vec<sunstar_base::Slot>, Failure> {
+fn require_locked_ranges(run: &Trial) -> Result<Vec<sunstar_base::Slot>, Failure> {
     match &run.groups.config.slot_ranges {
         Some(ranges) => Ok(ranges.firsts().collect()),
-        None => run.groups.link.wait(Cue::Ranges).and(Err(MALFORMED)),
+        None => run.groups.link.await_gateway(Cue::Ranges).and(Err(MALFORMED)),
     }
 }
 
 /// Returns whether a cursor is at the boundary between two slot ranges.
-fn is_at_range_start(run: &Run, cursor: u64) -> bool {
+fn is_at_range_start(run: &Trial, cursor: u64) -> bool {
     let (slot, place) = pages::split_cursor(cursor);
     cursor != 0 && place == 0 && run.groups.query_slot(slot) == slot
 }
 
-/// Returns whether the script has removed a key since that was read ahead.
-fn is_deleted(run: &mut Run, database: u8, key: &[u8]) -> bool {
+/// Returns whether the script has deleted a key after the key was prefetched.
+fn is_deleted(run: &mut Trial, database: u8, key: &[u8]) -> bool {
     run.knows_key(key) && run.remote_size(key).is_none() && run.entry(database, key).is_none()
 }

@@ -10,7 +10,7 @@ use sunstar_store::table::records::staged_value_name;
 use sunstar_txn::Answer;
 use sunstar_txn::dating::Validity;
 use sunstar_txn::encoding::{slots_of, take, take_argument, take_slot, take_word};
-use sunstar_txn::envelope::Extent;
+use sunstar_txn::envelope::SlotExtent;
 use sunstar_txn::rehearsal::KEYS_CHANGED;
 
 use super::format::{CACHE_REPLY_CALL, PLAN, PREPARE_CHUNK_TAG, digest_of_write, hash_key};
@@ -21,8 +21,8 @@ use crate::calls::remote::LIMIT_ERROR_TAG;
 use crate::calls::reply::{Reply, ReplyLimit};
 use crate::commands::blocking::AwaitedKeys;
 use crate::commands::cross::answers::write_answer;
-use crate::commands::cross::prepared::{ExecutionContext, Prepared, Writes};
-use crate::commands::cross::proposal::{Refusal, TxnStep, validity_window};
+use crate::commands::cross::prepared::{ExecutionContext, PrepareRecord, WriteSet};
+use crate::commands::cross::proposal::{Rejection, TxnStep, validity_window};
 use crate::commands::cross::{participant, primary, transfers};
 use crate::commands::transactions::once;
 use crate::planted::{PlantedBug, is_planted};
@@ -32,10 +32,9 @@ const DECLARED_BYTES_MAX: u64 = 1 << 56;
 
 /// The read set and writes of a gateway's trial run for one slot or slot range.
 #[derive(Default)]
-struct Plan<'a> {
+struct CommitPlan<'a> {
     /// The context of the writes. `None` if the slot is only to be locked.
     context: Option<ExecutionContext>,
-    /// The digest of the writes' replies.
     replies_digest: u64,
     /// The read set: each key's state hash, followed by the length-prefixed key.
     read_set: &'a [u8],
@@ -44,9 +43,8 @@ struct Plan<'a> {
 
 /// The decoded body of a `PREPARE` or `COMMIT`.
 enum CommitPlans<'a> {
-    Single(Plan<'a>),
-    /// The plans for several slots of one group.
-    PerSlot(Vec<(Slot, Plan<'a>)>),
+    Single(CommitPlan<'a>),
+    PerSlot(Vec<(Slot, CommitPlan<'a>)>),
 }
 
 /// The extra work of the primary slot if the transaction commits.
@@ -60,7 +58,7 @@ pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     proposal: &TxnStep,
     body: &[u8],
-    extent: Extent,
+    extent: SlotExtent,
     reply: &mut Reply,
 ) -> Outcome {
     let body = arguments_of(body).unwrap_or_default();
@@ -80,7 +78,7 @@ pub(crate) fn commit(
     space: &mut Keyspace<'_>,
     proposal: &TxnStep,
     [written_slots, mut closing, body]: [&[u8]; 3],
-    extent: Extent,
+    extent: SlotExtent,
     reply: &mut Reply,
 ) -> Outcome {
     let written_slots = slots_of(written_slots).ok_or(MALFORMED)?;
@@ -100,7 +98,7 @@ pub(crate) fn commit(
 fn validate_and_finish(
     space: &mut Keyspace<'_>,
     proposal: &TxnStep,
-    mut prepared: Prepared,
+    mut prepared: PrepareRecord,
     plans: &CommitPlans<'_>,
     ending: Option<CommitActions<'_>>,
     reply: &mut Reply,
@@ -109,11 +107,11 @@ fn validate_and_finish(
     let (bytes, terms) = (2 * plans.write_bytes(), proposal.ordering.ok_or(MALFORMED)?);
     space.check_working_memory(bytes)?;
     if !plans.adopt_context(space, &mut prepared) {
-        return proposal.refuse(space, Refusal::NeedsPerSlotSteps, reply);
+        return proposal.refuse(space, Rejection::NeedsPerSlotSteps, reply);
     }
     let start = space.state_mut().savepoint();
     prepared.remove(space);
-    let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
+    let (savepoint, before) = (space.state_mut().savepoint(), space.tables().memory());
     let data = space.tables().total_data().bytes;
     let (is_shared, is_final) = (terms.is_shared, ending.is_some());
     let (compared, usage) = space.with_usage(proposal.usage(&prepared), |space| {
@@ -129,7 +127,7 @@ fn validate_and_finish(
         && !validity.and(others).has_lapsed()
         && !ending.as_ref().is_some_and(|it| it.is_duplicate(space));
     let ending = ending.filter(|_| is_same && compared.is_ok());
-    let growth = if is_same { space.tables().bytes().saturating_sub(before) } else { 0 };
+    let growth = if is_same { space.tables().memory().saturating_sub(before) } else { 0 };
     let brings_data = space.adds_data && growth > 0;
     let fits = space.check_prepare_maxmemory(prepared.transaction.nonce, data);
     if ending.is_none() {
@@ -168,7 +166,7 @@ fn stage_value_chunk(
     }
     // Reject a value that cannot fit at its first chunk, so that no keys are evicted for its later chunks.
     if let Some(cost) = take_word(&mut head).filter(|_| space.rules().announces_staged_cost()) {
-        space.budget.check(space.tables().bytes() + cost.min(DECLARED_BYTES_MAX), false)?;
+        space.budget.check(space.tables().memory() + cost.min(DECLARED_BYTES_MAX), false)?;
     }
     let meta = Meta { version: space.tables().context().version, expiry: 0 };
     space.record_cursor(&staged_value_name(nonce, number)).load_encoded(form, part, meta);
@@ -179,7 +177,7 @@ fn stage_value_chunk(
 impl<'a> CommitPlans<'a> {
     fn decode(space: &Keyspace<'_>, proposal: &TxnStep, body: &[&'a [u8]]) -> Option<Self> {
         if !proposal.group_wide {
-            return Plan::decode(space, body).map(Self::Single);
+            return CommitPlan::decode(space, body).map(Self::Single);
         }
         let (pairs, []) = body.as_chunks() else { return None };
         let plans = pairs.iter().map(|&[mut slot, body]| {
@@ -187,13 +185,13 @@ impl<'a> CommitPlans<'a> {
                 if slot.len() == size_of::<u16>() { take_slot(&mut slot)? } else { return None };
             Some((
                 slot,
-                Plan::decode(space, &arguments_of(body)?).filter(|it| it.context.is_some())?,
+                CommitPlan::decode(space, &arguments_of(body)?)
+                    .filter(|it| it.context.is_some())?,
             ))
         });
         plans.collect::<Option<_>>().map(Self::PerSlot)
     }
 
-    /// Returns the total size of the plans' writes.
     fn write_bytes(&self) -> usize {
         match self {
             Self::Single(plan) => plan.writes.len(),
@@ -203,7 +201,7 @@ impl<'a> CommitPlans<'a> {
 
     /// Sets the prepare record's timestamp from the plans. Returns false if a slot is not served or their timestamps
     /// differ.
-    fn adopt_context(&self, space: &Keyspace<'_>, prepared: &mut Prepared) -> bool {
+    fn adopt_context(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
         match self {
             Self::Single(plan) => {
                 prepared.context = plan.context.unwrap_or(prepared.context);
@@ -222,23 +220,24 @@ impl<'a> CommitPlans<'a> {
     fn validate(
         &self,
         space: &mut Keyspace<'_>,
-        prepared: &Prepared,
+        prepared: &PrepareRecord,
         is_shared: bool,
         is_final: bool,
     ) -> Result<bool, Failure> {
         let owed = || AwaitedKeys::new(is_shared);
         let plans = match self {
             Self::Single(plan) => {
-                return prepared.apply(space, |space| plan.validate(space, owed(), is_final));
+                return prepared
+                    .run_in_context(space, |space| plan.validate(space, owed(), is_final));
             }
             Self::PerSlot(plans) => plans,
         };
-        // All plans are validated, so that all keys get locked. A limit error counts only if no key has changed.
+        // Continue after a failure, so that every slot's keys get locked. A changed key overrides a limit error.
         let mut all = Ok(true);
         for (slot, plan) in plans {
             let context = plan.context.unwrap_or(prepared.context);
             let own = space.in_scope(*slot, space.scope, |space| {
-                context.apply(space, |space| plan.validate(space, owed(), is_final))
+                context.run_within(space, |space| plan.validate(space, owed(), is_final))
             });
             if matches!(all, Ok(true)) || matches!(own, Ok(false)) {
                 all = own;
@@ -247,15 +246,15 @@ impl<'a> CommitPlans<'a> {
         all
     }
 
-    fn store_writes(&self, prepared: &mut Prepared) {
+    fn store_writes(&self, prepared: &mut PrepareRecord) {
         match self {
             Self::Single(plan) => prepared.writes = plan.writes.to_vec(),
             Self::PerSlot(plans) => {
-                for &(slot, Plan { context, writes, .. }) in
+                for &(slot, CommitPlan { context, writes, .. }) in
                     plans.iter().filter(|it| !it.1.writes.is_empty())
                 {
                     let context = context.unwrap_or(prepared.context);
-                    Writes { slot, context, position: 0, writes }
+                    WriteSet { slot, context, position: 0, writes }
                         .encode(&mut prepared.writes_by_slot);
                 }
             }
@@ -263,7 +262,7 @@ impl<'a> CommitPlans<'a> {
     }
 }
 
-impl<'a> Plan<'a> {
+impl<'a> CommitPlan<'a> {
     /// Decodes a plan, and frees the scratch copy that its trial run no longer needs.
     fn decode(space: &Keyspace<'_>, body: &[&'a [u8]]) -> Option<Self> {
         let [PLAN, mut head, read_set, writes] = *body else {

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 
 use super::format::VALUE_CHUNK_BYTES;
 
-/// The bytes that may be prefetched for each byte of a reply.
 const PREFETCH_PER_REPLY_BYTE: u64 = 2;
 
 /// Values of this size or more are not prefetched, because they justify a separate round trip.

@@ -18,18 +18,18 @@ use sunstar_store::slots::LogContext;
 use sunstar_store::table::{Entry, Meta, Name};
 use sunstar_txn::encoding::take_word;
 
-use super::cache::Values;
+use super::cache::KeyValues;
 use super::format::{
-    Chunk, DESCRIBE, KeySummary, LOAD, QUERY_CHECK_KEY, QUERY_FETCH_KEY, QUERY_RUN_COMMAND,
-    QUERY_VALUE_CHUNK, Response, VALUE_CHUNK_BYTES, hash_key,
+    Chunk, KEY_INFO, KeySummary, QUERY_CHECK_KEY, QUERY_FETCH_KEY, QUERY_LOAD_KEY,
+    QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK, Response, VALUE_CHUNK_BYTES, hash_key,
 };
-use super::groups::{Participants, Queries, Target, push_query, query};
+use super::groups::{Participants, Queries, ReadView, push_query, query};
 use super::read_ahead::ReadAhead;
-use super::scratch::execute;
+use super::scratch::execute_request;
 use crate::api::allowance::{Budget, SizeLimit};
 use crate::api::limits::Limits;
 use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::{Bounds, DatabaseKey, Keyspace, Origin};
+use crate::calls::keyspace::{CallContext, DatabaseKey, Keyspace, LogOrigin};
 use crate::calls::memory::size;
 use crate::calls::{Args, Handler, Outcome};
 use crate::commands::cross::prepared::ExecutionContext;
@@ -52,13 +52,12 @@ const KEY_INFO_BYTES: usize = 128;
 /// How many copies of a write are in memory: in the run, in its plan, and in the call that carries it.
 const WRITE_MEMORY_FACTOR: usize = 3;
 
-/// The limits for the gateway's temporary tables. Its free memory is a hard limit, so there is no slack for a journal.
-const LIMITS: Limits = Limits { journal_max: 0, ..Limits::STANDARD };
+/// The limits for a gateway's temporary tables: the undo journal may not exceed the gateway's free memory.
+const SCRATCH_LIMITS: Limits = Limits { journal_max: 0, ..Limits::STANDARD };
 
-pub(super) struct Run {
+pub(super) struct Trial {
     pub(super) groups: Participants,
     keys: BTreeMap<Vec<u8>, KeyInfo>,
-    /// The memory that `keys` takes.
     key_bytes: usize,
     /// The gateway's local copies of keys. Expiries are in the time of each key's own slot.
     copies: State,
@@ -102,11 +101,11 @@ pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
 }
 
 /// Creates a keyspace on the gateway's temporary tables, which may grow by `room` bytes.
-pub(super) fn keyspace_on(state: &mut State, dispatcher: Handler, room: usize) -> Keyspace<'_> {
-    let before = state.tables.bytes();
-    let allowance = SizeLimit { bytes_max: before.saturating_add(room as u64), is_hard: true };
-    let room = Budget::new(allowance, &LIMITS, before, 0);
-    let bounds = Bounds { origin: Origin::default(), limits: &LIMITS, room };
+pub(super) fn keyspace_on(state: &mut State, dispatcher: Handler, budget: usize) -> Keyspace<'_> {
+    let before = state.tables.memory();
+    let allowance = SizeLimit { bytes_max: before.saturating_add(budget as u64), is_hard: true };
+    let budget = Budget::new(allowance, &SCRATCH_LIMITS, before, 0);
+    let bounds = CallContext { log_origin: LogOrigin::default(), limits: &SCRATCH_LIMITS, budget };
     let mut space = Keyspace::for_write(state, dispatcher, Slot::default(), bounds);
     space.owner_id = Some(Owner::default());
     space
@@ -120,7 +119,7 @@ pub(super) fn run_unmetered<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-impl Run {
+impl Trial {
     pub(super) fn new(groups: Participants) -> Self {
         let (
             keys,
@@ -132,7 +131,7 @@ impl Run {
             growth_bytes,
             read_count,
         ) = Default::default();
-        let copies = empty_state(groups.config.rules, 0);
+        let copies = empty_state(groups.config.version_rules, 0);
         Self {
             groups,
             keys,
@@ -153,9 +152,8 @@ impl Run {
         self.groups
     }
 
-    /// Returns how many more bytes the run may allocate.
     pub(super) fn free_bytes(&self) -> usize {
-        let copies = size(self.copies.tables.bytes());
+        let copies = size(self.copies.tables.memory());
         let writes = WRITE_MEMORY_FACTOR * self.groups.bytes;
         self.groups.link.update_memory(copies + self.key_bytes + self.reply_bytes + writes)
     }
@@ -171,7 +169,7 @@ impl Run {
         space
     }
 
-    const fn round_bytes(&self) -> u64 {
+    const fn round_trip_cost_bytes(&self) -> u64 {
         self.groups.config.call_bytes_max as u64 / ROUND_TRIP_COST_DIVISOR
     }
 
@@ -203,7 +201,7 @@ impl Run {
     pub(super) fn evict_keys(&mut self, unless_fewer: usize) {
         if self.keys.len() >= unless_fewer {
             (self.keys, self.key_bytes, self.copies) =
-                (BTreeMap::new(), 0, empty_state(self.groups.config.rules, 0));
+                (BTreeMap::new(), 0, empty_state(self.groups.config.version_rules, 0));
         }
     }
 
@@ -214,23 +212,22 @@ impl Run {
         keys.sort_unstable_by_key(|key| (self.groups.slot_of(key), **key));
         keys.dedup();
         let (name, target) = if self.groups.has_ranges() {
-            (DESCRIBE, Target::Scratch)
+            (KEY_INFO, ReadView::Scratch)
         } else {
-            (QUERY_FETCH_KEY, Target::Committed)
+            (QUERY_FETCH_KEY, ReadView::Committed)
         };
         let bytes_max = (FETCH_BYTES_MAX / keys.len().max(1) as u64)
             .max(FETCH_KEY_BYTES_MIN)
-            .min(self.round_bytes());
+            .min(self.round_trip_cost_bytes());
         for key in &keys {
             let own = queries.entry(self.groups.slot_of(key)).or_default();
             push_query(own, &[name, key, &bytes_max.to_le_bytes()]);
         }
-        let replies = self.groups.send(target, queries)?.into_iter().flat_map(|(_, it)| it);
+        let replies = self.groups.query(target, queries)?.into_iter().flat_map(|(_, it)| it);
         for (key, response) in keys.into_iter().zip(replies) {
             let found = KeySummary::decode(&response?).ok_or(MALFORMED)?;
-            let KeySummary {
-                hash: sign, removal_hash: removals, databases, skew_ms: offset, ..
-            } = found;
+            let KeySummary { hash: sign, removal_hash: removals, db_mask, skew_ms: offset, .. } =
+                found;
             let (is_loaded, remote_cost) = (self.groups.has_ranges(), Some((0, 0)));
             let read_lag_ms = if found.validity[1] == u64::MAX {
                 0
@@ -240,7 +237,7 @@ impl Run {
             let known = KeyInfo {
                 state_hash: sign,
                 slot_removal_hash: removals,
-                database_mask: databases,
+                database_mask: db_mask,
                 clock_offset: offset,
                 read_lag_ms,
                 is_used: false,
@@ -294,7 +291,11 @@ impl Run {
             } else {
                 let entries = self.copies.tables.find_in_dbs(Slot::of_key(key), key);
                 let entries = entries.map(|(database, entry)| (database, entry.clone())).collect();
-                cache.insert(key, Values { hash: hash_key(&self.copies.tables, key), entries }, at);
+                cache.insert(
+                    key,
+                    KeyValues { hash: hash_key(&self.copies.tables, key), entries },
+                    at,
+                );
             }
         }
     }
@@ -314,9 +315,10 @@ impl Run {
         // A cached copy does not help a single command, because validating the copy also takes a round trip.
         let (cache, at) = (&self.groups.config.cache, self.groups.link.context());
         let earlier = if rounds == 0 { 0 } else { cache.earlier_round_trips(key, cost, at) };
-        if cost <= (earlier + rounds + 1) * self.round_bytes() && size(cost) < self.free_bytes() / 4
+        if cost <= (earlier + rounds + 1) * self.round_trip_cost_bytes()
+            && size(cost) < self.free_bytes() / 4
         {
-            self.download(key)?;
+            self.download_key(key)?;
         }
         Ok(())
     }
@@ -344,15 +346,14 @@ impl Run {
         for key in &keys {
             self.queue_key_loads(&[key]);
             let own = queries.entry(self.groups.slot_of(key)).or_default();
-            push_query(own, &[DESCRIBE, key, &bytes_max.to_le_bytes()]);
+            push_query(own, &[KEY_INFO, key, &bytes_max.to_le_bytes()]);
         }
         let replies =
-            self.groups.send(Target::Scratch, queries)?.into_iter().flat_map(|(_, it)| it);
+            self.groups.query(ReadView::Scratch, queries)?.into_iter().flat_map(|(_, it)| it);
         let pairs = keys.into_iter().zip(replies);
         pairs.map(|(key, it)| Ok((key, KeySummary::decode(&it?).ok_or(MALFORMED)?))).collect()
     }
 
-    /// Fetches keys like [`Self::fetch`], and marks them as used by a command.
     pub(super) fn fetch_and_mark_used(&mut self, database: u8, keys: &[&[u8]]) -> Outcome {
         if !keys.iter().all(|key| self.knows_key(key)) {
             self.fetch(keys, Queries::new())?;
@@ -405,7 +406,8 @@ impl Run {
     ) -> Response {
         let (ordinal, before) =
             (self.next_rng_position(keys[0], writes), self.copies.nominal_bytes());
-        let response = self.with_copies(keys[0], |space| execute(space, ordinal, request))?;
+        let response =
+            self.with_key_copies(keys[0], |space| execute_request(space, ordinal, request))?;
         if writes {
             self.growth_bytes += self.copies.nominal_bytes() - before;
             self.record_write(keys, request, &response, false)?;
@@ -420,7 +422,10 @@ impl Run {
         for key in keys {
             self.key_info_mut(key).remote_cost.iter_mut().for_each(|(_, rounds)| *rounds += 1);
             if writes {
-                push_query(&mut queries, &[DESCRIBE, key, &self.round_bytes().to_le_bytes()]);
+                push_query(
+                    &mut queries,
+                    &[KEY_INFO, key, &self.round_trip_cost_bytes().to_le_bytes()],
+                );
             }
         }
         self.groups.participant(slot).keeps_scratch_copy |= writes;
@@ -456,7 +461,7 @@ impl Run {
         reply: &[u8],
         is_replayed: bool,
     ) -> Outcome {
-        self.groups.record(self.groups.slot_of(keys[0]), request, reply, is_replayed);
+        self.groups.add_write(self.groups.slot_of(keys[0]), request, reply, is_replayed);
         self.queue_key_loads(keys);
         self.check_memory(0)
     }
@@ -467,13 +472,16 @@ impl Run {
         for key in keys {
             let known = self.keys.get_mut(*key).expect("it was met");
             if !known.is_loaded {
-                push_query(&mut own.loads, &[LOAD, key, &known.state_hash.to_le_bytes()]);
+                push_query(
+                    &mut own.to_load,
+                    &[QUERY_LOAD_KEY, key, &known.state_hash.to_le_bytes()],
+                );
                 known.is_loaded = own.keeps_scratch_copy;
             }
         }
     }
 
-    /// Queries the scratch copy that has these keys.
+    /// Sends queries to the slot that holds the trial run's temporary copy of `keys`.
     pub(super) fn query_scratch(
         &mut self,
         keys: &[&[u8]],
@@ -505,15 +513,15 @@ impl Run {
     }
 
     /// Copies a key to the gateway, whatever its size.
-    pub(super) fn download(&mut self, key: &[u8]) -> Outcome {
+    pub(super) fn download_key(&mut self, key: &[u8]) -> Outcome {
         let Some(cost) = self.remote_size(key) else { return Ok(()) };
         self.check_memory(size(cost))?;
-        let described = query(&[DESCRIBE, key, &(VALUE_CHUNK_BYTES as u64).to_le_bytes()]);
+        let described = query(&[KEY_INFO, key, &(VALUE_CHUNK_BYTES as u64).to_le_bytes()]);
         let response = self.query_scratch(&[key], described)?.pop().ok_or(MALFORMED)??;
         let found = KeySummary::decode(&response).ok_or(MALFORMED)?;
         self.update_copy(key, &found)?;
         for database in
-            (0..DATABASES).filter(|it| !found.has_all_values() && found.databases >> it & 1 == 1)
+            (0..DATABASES).filter(|it| !found.has_all_values() && found.db_mask >> it & 1 == 1)
         {
             let mut is_first = true;
             while let Some((part, _)) =
@@ -569,14 +577,14 @@ impl Run {
 
     /// Returns the value of a key of which the gateway has a copy.
     pub(super) fn entry(&mut self, database: u8, key: &[u8]) -> Option<Entry> {
-        self.with_copies(key, |space| {
+        self.with_key_copies(key, |space| {
             space.in_database(database, |space| space.entry(key).cloned())
         })
     }
 
-    fn with_copies<T>(&mut self, key: &[u8], work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+    fn with_key_copies<T>(&mut self, key: &[u8], work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
         let (context, room) = (self.context(key), self.free_bytes());
-        context.apply(keyspace_on(&mut self.copies, run_command, room).set_slot(key), work)
+        context.run_within(keyspace_on(&mut self.copies, run_command, room).set_slot(key), work)
     }
 
     /// Encodes each slot's read set: the used keys and their state hashes. Empty if all slots are locked.
@@ -599,8 +607,11 @@ impl Run {
         for key in &keys {
             push_query(queries.entry(Slot::of_key(key)).or_default(), &[QUERY_CHECK_KEY, key]);
         }
-        let replies =
-            self.groups.send(Target::LatestCommitted, queries)?.into_iter().flat_map(|(_, it)| it);
+        let replies = self
+            .groups
+            .query(ReadView::LatestCommitted, queries)?
+            .into_iter()
+            .flat_map(|(_, it)| it);
         for (key, response) in keys.iter().zip(replies) {
             let (found, known) =
                 (KeySummary::decode(&response?).ok_or(MALFORMED)?, &self.keys[key]);

@@ -12,15 +12,15 @@ use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{LogContext, SlotTables};
-use sunstar_store::table::{Location, Name, cost_of};
+use sunstar_store::table::{Location, Name, bytes_of};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
-use sunstar_txn::envelope::{Extent, StepCall};
+use sunstar_txn::envelope::{SlotExtent, StepCall};
 
 use super::format::{
-    CHECK_WATCH, Chunk, DESCRIBE, GET_REPLY, Header, KeySummary, LIST, LOAD, LOAD_STAGED,
-    QUERY_CHECK_KEY, QUERY_FETCH_KEY, QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK,
-    REPLAY, ReplyHead, Response, hash_key, write_response,
+    CHECK_WATCH, Chunk, GET_REPLY, KEY_INFO, KeySummary, LIST_KEYS, QUERY_CHECK_KEY,
+    QUERY_FETCH_KEY, QUERY_LOAD_KEY, QUERY_LOAD_STAGED, QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND,
+    QUERY_VALUE_CHUNK, QueryHeader, REPLAY, ReplyHeader, Response, hash_key, write_response,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
@@ -40,15 +40,14 @@ use crate::state::State;
 use crate::state::scratches::ScratchCopy;
 
 /// The failure of a query whose trial run must be retried. It produces an empty response.
-const STALE: Failure = Failure::SlotNotServed;
+const STALE_QUERY_ERROR: Failure = Failure::SlotNotServed;
 
 /// The state of a slot while it answers one batch of queries from a gateway's trial run.
 struct QueryHandler<'a> {
-    header: Header,
+    header: QueryHeader,
     scratch: &'a mut ScratchCopy,
     /// The slot range, starting at this slot, that the trial run has locked for keyspace-wide commands.
-    range: Option<RangeInclusive<Slot>>,
-    /// The instructions that the commands have taken so far.
+    locked_range: Option<RangeInclusive<Slot>>,
     work_used: u64,
 }
 
@@ -59,20 +58,22 @@ pub(crate) fn handle(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut 
     }
     let StepCall::TrialRead(named, mut body, extent) = *step else { return Err(MALFORMED) };
     let proposal = TxnStep::new(named, space.rules());
-    let header = Header::decode(&mut body).ok_or(MALFORMED)?;
-    if header.reads == 0 {
+    let header = QueryHeader::decode(&mut body).ok_or(MALFORMED)?;
+    if header.requests == 0 {
         // Request number 0 discards any old scratch copy. Gateways free copies this way, so do it before any lock check.
         space.state().key_copies.borrow_mut().take(header.copy_id);
     }
-    let Some(mut prepared) = begin(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
+    let Some(mut prepared) = begin(space, &proposal, SlotExtent::Slot, reply)? else {
+        return Ok(());
+    };
     let kept = space.state().key_copies.borrow_mut().take(header.copy_id);
     let mut scratch = kept.unwrap_or_default();
-    let mut receipt = Err(STALE);
-    if scratch.read_count == header.reads
-        && prepared.last_slot.is_none() == (extent == Extent::Slot)
+    let mut receipt = Err(STALE_QUERY_ERROR);
+    if scratch.read_count == header.requests
+        && prepared.last_slot.is_none() == (extent == SlotExtent::Slot)
     {
-        let range = prepared.last_slot.map(|last| space.slot..=last);
-        let mut asking = QueryHandler { header, scratch: &mut scratch, range, work_used: 0 };
+        let locked_range = prepared.last_slot.map(|last| space.slot..=last);
+        let mut asking = QueryHandler { header, scratch: &mut scratch, locked_range, work_used: 0 };
         let usage;
         (receipt, usage) =
             space.with_usage(proposal.usage(&prepared), |space| asking.answer(space, body));
@@ -81,7 +82,7 @@ pub(crate) fn handle(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut 
             retain_scratch(space, header, scratch);
             return proposal.refuse(space, refusal, reply);
         }
-    } else if scratch.read_count == header.reads.wrapping_add(1) {
+    } else if scratch.read_count == header.requests.wrapping_add(1) {
         receipt = Ok(std::mem::take(&mut scratch.last_response));
     }
     write_answer(reply, &Answer::Receipt(&[]))?;
@@ -90,11 +91,11 @@ pub(crate) fn handle(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut 
             reply.push_raw(&receipt);
             if header.keep_copy || header.has_more || scratch.export_position.is_some() {
                 let fragment = if header.has_more { body } else { &[] };
-                let repeats = scratch.read_count != header.reads;
+                let repeats = scratch.read_count != header.requests;
                 scratch.query_fragments.truncate(if header.has_more { usize::MAX } else { 0 });
                 scratch.query_fragments.extend_from_slice(if repeats { &[] } else { fragment });
                 (scratch.read_count, scratch.last_response) =
-                    (header.reads.wrapping_add(1), receipt);
+                    (header.requests.wrapping_add(1), receipt);
                 retain_scratch(space, header, scratch);
             }
             Ok(())
@@ -104,7 +105,7 @@ pub(crate) fn handle(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut 
     }
 }
 
-fn retain_scratch(space: &Keyspace<'_>, header: Header, scratch: Box<ScratchCopy>) {
+fn retain_scratch(space: &Keyspace<'_>, header: QueryHeader, scratch: Box<ScratchCopy>) {
     if scratch.read_count > 0 {
         space.state().key_copies.borrow_mut().insert(header.copy_id, scratch, space.tables());
     }
@@ -126,7 +127,7 @@ impl QueryHandler<'_> {
         while let Some(query) = take_argument(&mut queries) {
             space.start_work_meter();
             let response = match self.query(space, &arguments_of(query).ok_or(MALFORMED)?) {
-                Err(Failure::SlotNotServed) => return Err(STALE),
+                Err(Failure::SlotNotServed) => return Err(STALE_QUERY_ERROR),
                 response => response.transpose(),
             };
             if let Some(response) = &response {
@@ -140,7 +141,7 @@ impl QueryHandler<'_> {
         let (unix_ms, wall_offset_ms, mut receipt) =
             (space.unix_ms(), space.wall_offset(), Vec::new());
         let (work_max, reply_max) = (space.limits.work_max, space.limits.long_reply_max as u64);
-        ReplyHead { unix_ms, wall_offset_ms, work_max, work: self.work_used, reply_max }
+        ReplyHeader { unix_ms, wall_offset_ms, work_max, cost: self.work_used, reply_max }
             .encode(&mut receipt);
         receipt.extend_from_slice(&replies);
         Ok(receipt)
@@ -182,7 +183,7 @@ impl QueryHandler<'_> {
                 Ok(reply.into_bytes())
             }
             [GET_REPLY, ..] => Ok(Vec::new()),
-            [LOAD, key, sign] if hash_key(tables, key) == number(sign)? => {
+            [QUERY_LOAD_KEY, key, sign] if hash_key(tables, key) == number(sign)? => {
                 let copy = self.tables(space);
                 for (database, entry) in tables.find_in_dbs(Slot::of_key(key), key) {
                     let name = Name { database, ..Name::of_key(key) };
@@ -190,38 +191,40 @@ impl QueryHandler<'_> {
                 }
                 return Ok(None);
             }
-            [LOAD_STAGED, name] if let Some(entry) = space.record(name) => {
+            [QUERY_LOAD_STAGED, name] if let Some(entry) = space.record(name) => {
                 self.tables(space).raw_cursor(slot, Name::of_record(name)).put_copy(entry, 0, 0);
                 return Ok(None);
             }
-            [LOAD | LOAD_STAGED, ..] => Err(STALE),
+            [QUERY_LOAD_KEY | QUERY_LOAD_STAGED, ..] => Err(STALE_QUERY_ERROR),
             [REPLAY, first, mut writes] => {
                 for ordinal in number(first)?.. {
                     let Some(write) = take_argument(&mut writes) else { break };
                     space.start_work_meter();
-                    self.with_copy(space, |copy| execute(copy, ordinal, write)).map_err(|it| {
-                        // The write has succeeded before, so an error means that a key has changed.
-                        if it.is_limit() { it } else { STALE }
-                    })?;
+                    self.with_copy(space, |copy| execute_request(copy, ordinal, write)).map_err(
+                        |it| {
+                            // The write has succeeded before, so an error means that a key has changed.
+                            if it.is_limit() { it } else { STALE_QUERY_ERROR }
+                        },
+                    )?;
                 }
                 return Ok(None);
             }
             [name @ (QUERY_RUN_COMMAND | QUERY_RUN_ANY_SLOT), ordinal, request] => {
                 let ordinal = number(ordinal)?;
                 let response = self.with_copy(space, |copy| {
-                    copy.range.take_if(|_| name == QUERY_RUN_ANY_SLOT);
-                    execute(copy, ordinal, request)
+                    copy.slot_range.take_if(|_| name == QUERY_RUN_ANY_SLOT);
+                    execute_request(copy, ordinal, request)
                 });
                 self.work_used += meter::used();
                 response
             }
-            [DESCRIBE, key, bytes_max] => {
+            [KEY_INFO, key, bytes_max] => {
                 Ok(KeySummary::new(self.tables(space), slot, key, number(bytes_max)?).to_bytes())
             }
             [QUERY_VALUE_CHUNK, key, &[database]] => {
                 Ok(self.next_value_chunk(space, key, database))
             }
-            [LIST, cursor, count, &[database], ref options @ ..] => {
+            [LIST_KEYS, cursor, count, &[database], ref options @ ..] => {
                 let mut search = ScanArgs::parse(options, space.rules())?;
                 search.count = number(count)?;
                 let cursor = number(cursor)?;
@@ -238,7 +241,7 @@ impl QueryHandler<'_> {
 
     fn tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
         self.scratch.tables.get_or_insert_with(|| {
-            let mut tables = if self.range.is_some() {
+            let mut tables = if self.locked_range.is_some() {
                 space.tables().fork()
             } else {
                 SlotTables::new_scratch()
@@ -258,12 +261,12 @@ impl QueryHandler<'_> {
         let mut state =
             State::from_tables(self.scratch.tables.take().expect("they were just made"));
         let mut copy =
-            Keyspace::for_write(&mut state, space.dispatcher, space.slot, space.bounds());
-        (copy.owner_id, copy.scope.is_across) = (space.owner_id, self.range.is_some());
-        copy.range.clone_from(&self.range);
+            Keyspace::for_write(&mut state, space.dispatcher, space.slot, space.call_context());
+        (copy.owner_id, copy.scope.is_across) = (space.owner_id, self.locked_range.is_some());
+        copy.slot_range.clone_from(&self.locked_range);
         // The scratch copies of other trial runs count against the same memory budget.
         copy.working_bytes = size(space.state().key_copies.borrow().bytes());
-        let result = self.header.context.apply(&mut copy, work);
+        let result = self.header.context.run_within(&mut copy, work);
         drop(copy);
         self.scratch.tables = Some(state.tables);
         result
@@ -276,7 +279,7 @@ impl QueryHandler<'_> {
         let (at, mut bytes) = (self.scratch.export_position.take().unwrap_or_default(), Vec::new());
         let mut entries = self.tables(space).find_in_dbs(Slot::of_key(key), key);
         let entry = entries.find(|it| it.0 == database).map(|it| it.1);
-        let found = entry.map(|entry| (Chunk::new(entry, at), cost_of(entry).actual));
+        let found = entry.map(|entry| (Chunk::new(entry, at), bytes_of(entry).actual));
         drop(entries);
         if let Some(((part, next), cost)) = found {
             part.write(&mut bytes);
@@ -290,12 +293,12 @@ impl QueryHandler<'_> {
 }
 
 /// Executes a request with the random numbers that write number `ordinal` will get at commit. Returns its reply.
-pub(super) fn execute(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Response {
+pub(super) fn execute_request(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Response {
     let args = arguments_of(request).ok_or(MALFORMED)?;
     space.set_rng_position(ordinal << RANDOM_STRIDE_BITS);
     let mut reply = space.inner_reply(Vec::new());
-    let outcome = transfers::run(space, Call::resolve(space, &args), &mut reply);
-    whole::check_limits(space, reply.len()).and(outcome)?;
+    let outcome = transfers::run_request(space, Call::resolve(space, &args), &mut reply);
+    whole::check_call_limits(space, reply.len()).and(outcome)?;
     Ok(reply.into_bytes())
 }
 
@@ -316,8 +319,8 @@ fn wait_for_log(space: &Keyspace<'_>, key: &[u8]) {
 
 /// Encodes a page of `SCAN`: the next cursor, and each key after its own cursor.
 fn encode_scan_page(space: &Keyspace<'_>, cursor: u64, search: &ScanArgs<'_>) -> Response {
-    let ScanPage { keys, next } = ScanPage::read(space, cursor, search)?;
-    let mut bytes = next.to_le_bytes().to_vec();
+    let ScanPage { keys, next_cursor } = ScanPage::read(space, cursor, search)?;
+    let mut bytes = next_cursor.to_le_bytes().to_vec();
     for (cursor, key) in keys {
         bytes.extend(cursor.to_le_bytes());
         push_argument(&mut bytes, key);

@@ -11,15 +11,15 @@ pub struct RehearsalConfig {
     /// The nonce of the transaction, which seeds the call's random numbers.
     pub nonce: u64,
     /// The primary slot. Its clock supplies the timestamp if the call declares no key.
-    pub primary: Slot,
+    pub primary_slot: Slot,
     /// The locked slot ranges, if the transaction has locked all slots.
     pub slot_ranges: Option<SlotRanges>,
     /// The gateway's `proto-max-bulk-len`.
     pub string_bytes_max: usize,
     /// The size limit of one request to a group, in bytes.
     pub call_bytes_max: usize,
-    /// The rules of the cluster version in force. Groups may not know the requests of a later one.
-    pub rules: Rules,
+    /// The rules of the active cluster version. Groups may not support requests introduced by later versions.
+    pub version_rules: Rules,
     /// The cache of key copies from earlier trial runs on this core.
     pub cache: KeyCopyCache,
 }

@@ -4,21 +4,22 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_store::collection::DiffCursor;
 use sunstar_store::table::records::staged_value_name;
-use sunstar_store::table::{Entry, cost_of};
+use sunstar_store::table::{Entry, bytes_of};
 use sunstar_txn::rehearsal::Cue;
 
-use super::format::{Chunk, LOAD_STAGED, PREPARE_CHUNK_TAG};
+use super::format::{Chunk, PREPARE_CHUNK_TAG, QUERY_LOAD_STAGED};
 use super::groups::{STALE_RUN_ERROR, push_query};
-use super::run::{Run, run_unmetered};
+use super::run::{Trial, run_unmetered};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::{Args, Outcome};
-use crate::commands::cross::transfers::{INSTALL, REMOVE_SOURCE_REQUEST, STAGED_ENCODING};
+use crate::commands::cross::transfers::{
+    REMOVE_SOURCE_REQUEST, STAGED_ENCODING, STORE_VALUE_REQUEST,
+};
 
-const OK: &[u8] = b"+OK\r\n";
+const OK_REPLY: &[u8] = b"+OK\r\n";
 
-/// The location of a value to transfer.
-pub(super) enum Source<'a> {
+pub(super) enum ValueLocation<'a> {
     /// The value is held at the gateway. Also carries the current time on the clock that the value's expiries use.
     Local(Option<Entry>, u64),
     /// The value is in a slot's scratch copy. The fields are a key that selects the slot, and the value's database and key.
@@ -32,14 +33,13 @@ pub(super) struct EncodedValue {
     clock_and_expiry: [u64; 2],
     encoding: Vec<u8>,
     value: Vec<u8>,
-    /// The total size of the value's chunks, in bytes.
     total_bytes: u64,
 }
 
 /// Encodes a value for the slot of `target`. A large value is staged in that slot, so the gateway holds one part at a time.
-pub(super) fn send(
-    run: &mut Run,
-    source: &Source<'_>,
+pub(super) fn transfer_value(
+    run: &mut Trial,
+    source: &ValueLocation<'_>,
     target: &[u8],
 ) -> Result<EncodedValue, Failure> {
     let (slot, mut at) = (run.groups.slot_of(target), Some(DiffCursor::default()));
@@ -48,13 +48,13 @@ pub(super) fn send(
     loop {
         let is_first = parcel.encoding.is_empty();
         let (part, now_ms) = match source {
-            Source::Local(entry, now_ms) => {
+            ValueLocation::Local(entry, now_ms) => {
                 let found =
                     entry.as_ref().zip(at).map(|(it, at)| run_unmetered(|| Chunk::new(it, at)));
                 at = found.as_ref().and_then(|it| it.1);
-                (found.map(|it| it.0).zip(entry.as_ref().map(|it| cost_of(it).actual)), *now_ms)
+                (found.map(|it| it.0).zip(entry.as_ref().map(|it| bytes_of(it).actual)), *now_ms)
             }
-            Source::Remote(key, name) => {
+            ValueLocation::Remote(key, name) => {
                 (run.fetch_value_chunk(key, *name, is_first)?, run.context(key).now_ms())
             }
         };
@@ -66,7 +66,7 @@ pub(super) fn send(
             return Ok(EncodedValue { encoding: vec![flags], value: bytes, ..parcel });
         }
         let mut head = number.to_le_bytes().to_vec();
-        if is_first && run.groups.config.rules.announces_staged_cost() {
+        if is_first && run.groups.config.version_rules.announces_staged_cost() {
             head.extend(cost.to_le_bytes());
         }
         let body = call_of([PREPARE_CHUNK_TAG, &head, &[flags], &bytes]);
@@ -86,38 +86,37 @@ pub(super) fn send(
 }
 
 /// Stores a transferred value in its destination key, on behalf of the client's command `args`.
-pub(super) fn install(
-    run: &mut Run,
+pub(super) fn store_value(
+    run: &mut Trial,
     target: DatabaseKey<'_>,
     EncodedValue { clock_and_expiry, encoding, value, total_bytes }: EncodedValue,
     args: Args<'_>,
 ) -> Outcome {
     if encoding == STAGED_ENCODING {
         let slot = run.groups.slot_of(target.key);
-        push_query(&mut run.groups.participant(slot).loads, &[LOAD_STAGED, &value]);
+        push_query(&mut run.groups.participant(slot).to_load, &[QUERY_LOAD_STAGED, &value]);
     }
     if encoding == STAGED_ENCODING || run.remote_size(target.key).is_some() {
         run.drop_copy(target.key, total_bytes);
     }
     let clock_and_expiry = clock_and_expiry.map(u64::to_le_bytes);
-    write(
+    plan_write(
         run,
         target,
-        &[INSTALL, target.key, clock_and_expiry.as_flattened(), &encoding, &value],
+        &[STORE_VALUE_REQUEST, target.key, clock_and_expiry.as_flattened(), &encoding, &value],
         args,
     )
 }
 
-/// Removes the source of a rename.
-pub(super) fn remove_source(run: &mut Run, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
-    write(run, source, &[REMOVE_SOURCE_REQUEST, source.key], args)
+pub(super) fn remove_source(run: &mut Trial, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
+    plan_write(run, source, &[REMOVE_SOURCE_REQUEST, source.key], args)
 }
 
 /// Adds a write to the commit plan. Its reply is always `OK`, so a remote key needs no round trip.
-fn write(run: &mut Run, target: DatabaseKey<'_>, head: &[&[u8]], args: Args<'_>) -> Outcome {
+fn plan_write(run: &mut Trial, target: DatabaseKey<'_>, head: &[&[u8]], args: Args<'_>) -> Outcome {
     let request = Scope::of(target.database).around(&call_of(head.iter().chain(args.all)));
     if run.remote_size(target.key).is_some() {
-        run.record_write(&[target.key], &request, OK, false)
+        run.record_write(&[target.key], &request, OK_REPLY, false)
     } else {
         run.execute_locally(&[target.key], &request, true).map(drop)
     }

@@ -11,7 +11,7 @@ use crate::calls::{Args, Outcome, number};
 use crate::commands::cross::everywhere;
 
 /// Executes a gateway command that the command table allows in scripts.
-pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn run_builtin(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let handler = match args.id() {
         Id::ECHO | Id::PING => echo,
         Id::INFO => info,
@@ -49,7 +49,9 @@ fn info(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
 
 /// Handles `WAIT` and `WAITAOF`. As in Redis a script does not wait, and counts no replica.
 fn wait(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    args[1..].iter().try_for_each(|word| number::unsigned(word).map(drop).ok_or(NOT_AN_INTEGER))?;
+    args[1..]
+        .iter()
+        .try_for_each(|word| number::parse_u64(word).map(drop).ok_or(NOT_AN_INTEGER))?;
     if args.id() == Id::WAITAOF {
         reply.array(2);
         reply.integer(1);

@@ -32,11 +32,10 @@ pub(super) struct ScriptCredit {
     /// The group's data size when the script began, and whether bytes unpacked from streams are added to that size.
     data_bytes: u64,
     unpacking_raises_limits: bool,
-    /// The extra instructions granted per removal, and in total. The total never exceeds the work done, so a script
-    /// that stops removing data is stopped as soon as any other.
+    /// The extra instructions granted to a script per removal of data, and in total. The total never exceeds the work
+    /// already done, so a script that stops removing data has at most the normal budget left.
     work_per_removal: u64,
     extra_work: u64,
-    /// The minimum size of the state since the script began.
     lowest_state_bytes: i64,
 }
 

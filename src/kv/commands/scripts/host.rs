@@ -23,7 +23,7 @@ const NON_LOCAL_KEY_ERROR: &str =
     "ERR Script attempted to access a non local key in a cluster node";
 
 /// The reason that a script cannot call a command, regardless of permissions.
-enum Uncallable {
+enum CallError {
     Unknown,
     NotAllowed,
     Arity,
@@ -39,7 +39,7 @@ pub(super) struct ScriptHost<'h, 'k> {
     pub(super) grants_bytes: usize,
     pub(super) may_write: bool,
     /// The ID of the script's client, and whether `MONITOR` wants the script's commands.
-    pub(super) client: &'h [u8],
+    pub(super) client_id: &'h [u8],
     pub(super) is_monitored: bool,
     /// The limit error of the command that ended the script, if any.
     pub(super) limit_error: Option<Failure>,
@@ -57,7 +57,7 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
         let (held, is_undoable) = (self.space.tables().v3_memory_bytes(), self.space.is_undoable());
         let mut outcome = self.execute(name, args, &mut reply, &mut work);
         if is_undoable && !outcome.as_ref().is_err_and(Failure::is_limit) {
-            outcome = whole::check_limits(self.space, reply.len())
+            outcome = whole::check_call_limits(self.space, reply.len())
                 .and_then(|()| self.space.check_working_memory(2 * reply.len()))
                 .and(outcome);
         }
@@ -109,7 +109,7 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
         match self.resolve_command(args) {
             Ok(args) => Ok(self.check_permissions(args, false).is_ok()),
-            Err(Uncallable::NotAllowed) => Ok(false),
+            Err(CallError::NotAllowed) => Ok(false),
             Err(_) => Err("ERR Invalid command passed to redis.acl_check_cmd()".to_owned()),
         }
     }
@@ -125,9 +125,9 @@ impl ScriptHost<'_, '_> {
     ) -> Outcome {
         let args = self.resolve_command(args).map_err(|cause| {
             static_error(match cause {
-                Uncallable::Unknown => "ERR Unknown Redis command called from script",
-                Uncallable::NotAllowed => "ERR This Redis command is not allowed from script",
-                Uncallable::Arity => "ERR Wrong number of args calling Redis command from script",
+                CallError::Unknown => "ERR Unknown Redis command called from script",
+                CallError::NotAllowed => "ERR This Redis command is not allowed from script",
+                CallError::Arity => "ERR Wrong number of args calling Redis command from script",
             })
         })?;
         self.check_permissions(args, true)?;
@@ -164,7 +164,7 @@ impl ScriptHost<'_, '_> {
         outcome
     }
 
-    fn resolve_command<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, Uncallable> {
+    fn resolve_command<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, CallError> {
         let rules = self.space.rules();
         let named = Command::named(all[0]).filter(|command| self.space.supports(command));
         let named = named.map(|command| command.resolve_subcommand(all.get(1).copied()));
@@ -173,14 +173,14 @@ impl ScriptHost<'_, '_> {
                 if command.id == Id::SWAPDB && !rules.swaps_databases_in_scripts()
                     || matches!(command.id, Id::INFO | Id::WAIT) && !rules.follows_redis_7_4() =>
             {
-                return Err(Uncallable::NotAllowed);
+                return Err(CallError::NotAllowed);
             }
             Some((command, ScriptMode::Runs)) => command,
             Some((_, ScriptMode::RunsAs(call))) => call.command(),
-            Some((_, ScriptMode::NotAllowed)) => return Err(Uncallable::NotAllowed),
-            Some((_, ScriptMode::Unknown)) | None => return Err(Uncallable::Unknown),
+            Some((_, ScriptMode::NotAllowed)) => return Err(CallError::NotAllowed),
+            Some((_, ScriptMode::UnknownCommand)) | None => return Err(CallError::Unknown),
         };
-        if command.arity_ok(all.len()) { Ok(Args { command, all }) } else { Err(Uncallable::Arity) }
+        if command.arity_ok(all.len()) { Ok(Args { command, all }) } else { Err(CallError::Arity) }
     }
 
     /// Checks the user's permissions for a command. If `is_called`, as opposed to just queried, a denial goes to `ACL LOG`.
@@ -212,7 +212,7 @@ impl ScriptHost<'_, '_> {
                 },
             };
             if is_called {
-                let (client, user, reason) = (self.client, grants.user, reason.as_bytes());
+                let (client, user, reason) = (self.client_id, grants.user, reason.as_bytes());
                 let object = &object[..object.len().min(LONG_KEY_MAX)];
                 self.space.state().script_notes.borrow_mut().push(ScriptNote::Denied {
                     client,

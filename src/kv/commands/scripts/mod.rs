@@ -11,7 +11,7 @@ pub(super) mod registry;
 
 use sunstar_base::signal::Signal;
 use sunstar_commands::grants::Grants;
-use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITORED};
+use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITOR_FLAG};
 use sunstar_lua::{Invocation, OverLimit, Source};
 use sunstar_meter as meter;
 use sunstar_store::encoding::content_hash;
@@ -32,7 +32,7 @@ const LEGACY_WORK_MAX: usize = 50_000_000;
 const SCRIPT_BASE_COST: u64 = 500;
 
 /// Runs a script or function. The internal call is `RUN|RUN_RO flags grants function source numkeys key* arg*`.
-pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn run_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     // The arguments take memory twice: in the call and in the interpreter.
     let bytes = reply.copied_bytes() + 2 * args.iter().map(|it| it.len()).sum::<usize>();
     space.check_working_memory(bytes)?;
@@ -46,7 +46,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     };
     let named = space.script_sources.get(source).cloned();
     let source = named.as_ref().map_or(Source::Borrowed(source), Source::Shared);
-    let count = number::unsigned(count).and_then(|count| usize::try_from(count).ok());
+    let count = number::parse_u64(count).and_then(|count| usize::try_from(count).ok());
     let (keys, args) = count.and_then(|count| rest.split_at_checked(count)).ok_or(SYNTAX)?;
     let identity = || content_hash::of_bytes(content_hash::of_bytes(0, function), source.bytes());
     let overruns =
@@ -76,19 +76,20 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     // As in Redis Cluster, a script may use undeclared keys if this group serves them.
     space.scope.is_across = true;
     let (grants_bytes, grants) = (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
-    space.is_scripted = true;
+    space.is_in_script = true;
     let script_credit = space.rules().credits_scripts().then(|| ScriptCredit::new(space));
     let has_words = space.rules().observes_scripts();
     let words = || flags.split(|&byte| byte == b' ' && has_words);
-    let client = words().find_map(|word| word.strip_prefix(CLIENT_ID_PREFIX)).unwrap_or_default();
-    let is_monitored = words().any(|word| word == MONITORED);
+    let client_id =
+        words().find_map(|word| word.strip_prefix(CLIENT_ID_PREFIX)).unwrap_or_default();
+    let is_monitored = words().any(|word| word == MONITOR_FLAG);
     let mut host = ScriptHost {
         space,
         reply,
         grants,
         grants_bytes,
         may_write,
-        client,
+        client_id,
         is_monitored,
         limit_error: None,
         script_credit,
@@ -107,7 +108,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     // A per-group step has lower limits than a call, so a script that exceeds them is retried at the gateway.
     let strays = result.is_err() && space.key_usage.group_step.is_some();
     let command_limit = command_limit.or_else(|| strays.then(|| space.abort_step()));
-    space.is_scripted = false;
+    space.is_in_script = false;
     if words().any(|word| word == ALLOW_OOM) {
         space.adds_data = brought_data;
     }
@@ -141,7 +142,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
 
 /// Replies with the milliseconds since this replica last stopped a script at its limit, or null (`STOPPED`). Like any
 /// read, it waits for a running script to end.
-pub(super) fn since_stop(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn ms_since_stop(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     match space.state().script_notes.borrow().last_script_stop {
         ScriptStopTime::At(millis) if !space.is_in_log_entry() => {
             reply.integer(space.tables().read_time_ms().saturating_sub(millis).cast_signed());

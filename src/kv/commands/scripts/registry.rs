@@ -26,8 +26,7 @@ const EVAL_BYTES_MAX: usize = 16 << 20;
 /// A function library: its name, its source, then the names of its functions.
 type Library<'a> = Vec<&'a [u8]>;
 
-/// Returns whether a backup's record belongs to the registry.
-pub(crate) fn is_record(name: &[u8], form: Format) -> bool {
+pub(crate) fn is_registry_record(name: &[u8], form: Format) -> bool {
     match form {
         Format::String => name == LIBRARIES,
         Format::Packed(kind) | Format::FirstPart(kind) | Format::NextPart(kind) => {
@@ -38,7 +37,7 @@ pub(crate) fn is_record(name: &[u8], form: Format) -> bool {
 }
 
 /// Handles `REGISTRY_RO`, which looks up stored scripts and function libraries.
-pub(crate) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn handle_read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let scripts: Vec<_> = [LOADED_SCRIPTS_RECORD, EVAL_SCRIPTS_RECORD]
         .into_iter()
         .filter_map(|name| space.record(name)?.collection())
@@ -63,7 +62,7 @@ pub(crate) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 /// Handles `REGISTRY`, which stores and deletes scripts and function libraries.
-pub(crate) fn write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn handle_write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args[1..] {
         [b"KEEP", source] => return store(space, LOADED_SCRIPTS_RECORD, source, reply),
         [b"CACHE", source] => return store(space, EVAL_SCRIPTS_RECORD, source, reply),
@@ -115,7 +114,7 @@ fn store(space: &mut Keyspace<'_>, record: &[u8], source: &[u8], reply: &mut Rep
     Ok(())
 }
 
-/// Adds libraries under a policy of `FUNCTION RESTORE`. `quote` is there because Redis words the same error in two ways.
+/// Adds libraries under a `FUNCTION RESTORE` policy. `quote` selects between Redis' two spellings of an error.
 fn add_libraries(
     space: &mut Keyspace<'_>,
     policy: &[u8],

@@ -4,19 +4,18 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{ConsumerId, Delivery, Update};
 
 use super::ids;
-use super::lookup::{self, shorten};
-use super::options::{take_value, unsigned};
+use super::lookup::{self, truncate_for_error};
+use super::options::{parse_u64, take_value};
 use crate::calls::arguments::{at_least, is_arg};
 use crate::calls::failure::{Failure, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-/// Handles `XACK key group id …`.
-pub(super) fn acknowledge(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let count = space.edit(args[1], Stream, |stream| {
+pub(super) fn xack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let count = space.modify(args[1], Stream, |stream| {
         let Some(group) = stream.group(args[2]) else { return Ok::<_, Failure>(0) };
-        let mut ids = ids::read_all(&args[3..])?;
+        let mut ids = ids::parse_all(&args[3..])?;
         work::sort_by(&mut ids, Ord::cmp);
         Ok(group.acknowledge(stream, &ids))
     })??;
@@ -26,10 +25,10 @@ pub(super) fn acknowledge(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
 
 /// Handles `XNACK key group mode IDS count id … [RETRYCOUNT count] [FORCE]`.
 pub(super) fn xnack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let mut group = lookup::group(&space.collection(args[1], Stream)?, args)?;
+    let mut group = lookup::consumer_group(&space.collection(args[1], Stream)?, args)?;
     let release = NackOptions::parse(&args.all[3..])?;
-    let (ids, mut released) = (ids::read_all(release.ids)?, 0);
-    space.edit(args[1], Stream, |stream| {
+    let (ids, mut released) = (ids::parse_all(release.ids)?, 0);
+    space.modify(args[1], Stream, |stream| {
         group.update(stream, &ids, &mut |stream, id, old| {
             if old.is_none() && !(release.is_forced && stream.has_entry(id)) {
                 return Update::Keep;
@@ -52,7 +51,7 @@ pub(super) fn xnack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 #[derive(Default)]
 struct NackOptions<'a> {
     ids: &'a [&'a [u8]],
-    /// `SILENT`: the last delivery does not count.
+    /// `SILENT`: the last delivery is not included in the entry's delivery count.
     is_silent: bool,
     /// The delivery count to set on the released entries.
     delivery_count: Option<u64>,
@@ -79,13 +78,13 @@ impl<'a> NackOptions<'a> {
                     .ok_or(static_error("ERR number of IDs doesn't match numids"))?;
             } else if let Some(count) = take_value(word, "RETRYCOUNT", &mut rest) {
                 release.delivery_count =
-                    Some(unsigned(count, "ERR Invalid RETRYCOUNT value, must be >= 0")? as u64);
+                    Some(parse_u64(count, "ERR Invalid RETRYCOUNT value, must be >= 0")? as u64);
             } else if is_arg(word, "FORCE") {
                 release.is_forced = true;
             } else {
                 return Err(formatted(format!(
                     "ERR Unrecognized XNACK option '{}'",
-                    shorten(word)
+                    truncate_for_error(word)
                 )));
             }
         }

@@ -5,8 +5,8 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{EntryFields, Header};
 
 use super::ids::{self, NewId};
-use super::lookup::NO_KEY;
-use super::options::{AddTrimOptions, unsigned};
+use super::lookup::NO_KEY_ERROR;
+use super::options::{AddTrimOptions, parse_u64};
 use super::trimming;
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, SYNTAX, formatted, static_error, wrong_arity};
@@ -15,7 +15,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 
 pub(super) fn xadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (options, fields) = AddTrimOptions::read(args, space.rules())?;
+    let (options, fields) = AddTrimOptions::parse(args, space.rules())?;
     let id = options.id.filter(|_| !fields.is_empty() && fields.len() % 2 == 0);
     let id = id.ok_or_else(|| wrong_arity(args[0]))?;
     if id == NewId::Exactly(StreamId::ZERO) {
@@ -24,7 +24,7 @@ pub(super) fn xadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     space.check_length(EntryFields::unpacked_size_of(fields.iter().copied()))?;
     let (date, rules) = (space.unix_ms(), space.rules());
     let trims_like_redis = rules.trims_like_redis();
-    let added = space.edit(args[1], Stream, |stream| {
+    let added = space.modify(args[1], Stream, |stream| {
         if stream.is_empty() && options.needs_stream {
             return Ok::<_, Failure>(None);
         }
@@ -37,7 +37,7 @@ pub(super) fn xadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         stream.set_header(Header { last_id, ..header });
         stream.add_entry(last_id, fields, rules);
         if trims_like_redis {
-            trimming::apply(stream, &options, rules)?;
+            trimming::trim_stream(stream, &options, rules)?;
         } else {
             stream.remove_range(trimming::legacy_trim_range(stream, &options));
         }
@@ -49,18 +49,17 @@ pub(super) fn xadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// Handles `XSETID`.
-pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (last, mut added, mut deleted) = (ids::read(args[2], 0)?, None, None);
+pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (last, mut added, mut deleted) = (ids::parse(args[2], 0)?, None, None);
     let too_small = |what, limit| {
         Err(formatted(format!("ERR The {what} specified in XSETID is smaller than {limit}")))
     };
     for option in args[3..].chunks(2) {
         match *option {
             [word, count] if is_arg(word, "ENTRIESADDED") => {
-                added = Some(unsigned(count, "ERR entries_added must be positive")?);
+                added = Some(parse_u64(count, "ERR entries_added must be positive")?);
             }
-            [word, id] if is_arg(word, "MAXDELETEDID") => match ids::read(id, 0)? {
+            [word, id] if is_arg(word, "MAXDELETEDID") => match ids::parse(id, 0)? {
                 id if id > last => return too_small("ID", "the provided max_deleted_entry_id"),
                 id => deleted = (id != StreamId::ZERO).then_some(id),
             },
@@ -68,10 +67,10 @@ pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         }
     }
     let counts = space.rules().counts_removed_entries();
-    space.edit(args[1], Stream, |stream| {
+    space.modify(args[1], Stream, |stream| {
         let header = stream.header();
         if stream.is_empty() {
-            return Err(NO_KEY);
+            return Err(NO_KEY_ERROR);
         } else if last < header.max_deleted_id {
             return too_small("ID", "current max_deleted_entry_id");
         } else if !stream.ranks_after_id(last).is_empty() {

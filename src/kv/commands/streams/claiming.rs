@@ -4,7 +4,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Delivery, Update};
 
-use super::lookup::{self, shorten};
+use super::lookup::{self, truncate_for_error};
 use super::member::{GroupConsumer, is_idle, redelivery_update};
 use super::options::take_value;
 use super::{ids, replies};
@@ -24,8 +24,7 @@ const COUNT_MAX: usize = usize::MAX >> 5;
 /// The options of `XCLAIM` and `XAUTOCLAIM`.
 #[derive(Default)]
 struct ClaimOptions {
-    /// Only entries that have been idle for this long are taken.
-    idle_ms: i64,
+    min_idle_ms: i64,
     /// The delivery time to record, or `None` for the current time.
     delivery_time_ms: Option<i64>,
     /// The delivery count to set on the claimed entries (`RETRYCOUNT`).
@@ -39,10 +38,10 @@ struct ClaimOptions {
 }
 
 /// Handles `XCLAIM key group consumer idle id … option …`.
-pub(super) fn claim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let group = lookup::group(&space.collection(args[1], Stream)?, args)?;
+pub(super) fn xclaim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let group = lookup::consumer_group(&space.collection(args[1], Stream)?, args)?;
     let mut claim = ClaimOptions::from_args(args)?;
-    let ids: Vec<_> = args[5..].iter().map_while(|id| ids::read(id, 0).ok()).collect();
+    let ids: Vec<_> = args[5..].iter().map_while(|id| ids::parse(id, 0).ok()).collect();
     claim.read_options(&args[5 + ids.len()..], space.unix_ms())?;
     GroupConsumer::update(space, [args[1], args[2], args[3]], group, |member, stream| {
         if claim.last_id > member.group.last_id {
@@ -58,23 +57,23 @@ pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     let (mut claim, first) = (ClaimOptions::from_args(args)?, ids::bound(args[5], End::First)?);
     let count = claim.read_count(&args[6..])?;
     let (stream, date) = (space.collection(args[1], Stream)?, space.unix_ms());
-    let group = lookup::group(&stream, args)?;
+    let group = lookup::consumer_group(&stream, args)?;
     let (mut idle, mut gone, mut next) = (Vec::new(), Vec::new(), StreamId::ZERO);
     let mut entries = stream.entry_finder();
     for (attempts, (id, delivery)) in group.pending_from_id(&stream, first).enumerate() {
-        work::check(idle.len() + gone.len())?;
+        work::check_limits(idle.len() + gone.len())?;
         if attempts == count * SCAN_FACTOR || idle.len() + gone.len() == count {
             next = id;
             break;
         } else if !entries.contains(id) {
             gone.push(id);
-        } else if is_idle(delivery, claim.idle_ms, date) {
+        } else if is_idle(delivery, claim.min_idle_ms, date) {
             idle.push(id);
         }
     }
     drop(stream);
     reply.array(3);
-    replies::id(next, reply);
+    replies::write_id(next, reply);
     GroupConsumer::update(space, [args[1], args[2], args[3]], group, |member, stream| {
         member.group.acknowledge(stream, &gone);
         claim.claim_entries(member, stream, &idle, reply)
@@ -84,17 +83,17 @@ pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
 
 impl ClaimOptions {
     fn from_args(args: Args<'_>) -> Result<Self, Failure> {
-        let idle_ms = number::integer(args[4]).ok_or_else(|| {
+        let min_idle_ms = number::to_i64(args[4]).ok_or_else(|| {
             let name = args.command.name.to_ascii_uppercase();
             formatted(format!("ERR Invalid min-idle-time argument for {name}"))
         })?;
-        Ok(Self { idle_ms, ..Self::default() })
+        Ok(Self { min_idle_ms, ..Self::default() })
     }
 
     /// Parses the options of `XCLAIM`.
     fn read_options(&mut self, mut rest: &[&[u8]], date_ms: u64) -> Outcome {
         let integer = |option: &str, text| {
-            number::integer(text).ok_or_else(|| {
+            number::to_i64(text).ok_or_else(|| {
                 formatted(format!("ERR Invalid {option} option argument for XCLAIM"))
             })
         };
@@ -110,11 +109,11 @@ impl ClaimOptions {
             } else if let Some(count) = take_value(word, "RETRYCOUNT", &mut rest) {
                 self.delivery_count = integer("RETRYCOUNT", count)?.try_into().ok();
             } else if let Some(id) = take_value(word, "LASTID", &mut rest) {
-                self.last_id = ids::read(id, 0)?;
+                self.last_id = ids::parse(id, 0)?;
             } else {
                 return Err(formatted(format!(
                     "ERR Unrecognized XCLAIM option '{}'",
-                    shorten(word)
+                    truncate_for_error(word)
                 )));
             }
         }
@@ -155,7 +154,7 @@ impl ClaimOptions {
         member.group.update(stream, ids, &mut |stream, id, old| {
             let old = match old {
                 _ if !stream.has_entry(id) => return Update::Remove,
-                Some(old) if is_idle(old, self.idle_ms, now.time_ms) => old,
+                Some(old) if is_idle(old, self.min_idle_ms, now.time_ms) => old,
                 None if self.is_forced => now,
                 _ => return Update::Keep,
             };
@@ -171,14 +170,14 @@ impl ClaimOptions {
         }
         reply.array(taken.len());
         let mut entries = stream.entry_finder();
-        taken.iter().try_for_each(|&id| replies::pending_entry(&mut entries, id, reply))
+        taken.iter().try_for_each(|&id| replies::write_pending_entry(&mut entries, id, reply))
     }
 }
 
 fn write_ids(ids: &[StreamId], reply: &mut Reply) -> Outcome {
     reply.array(ids.len());
     ids.iter().try_for_each(|&id| {
-        replies::id(id, reply);
+        replies::write_id(id, reply);
         reply.check_size()
     })
 }

@@ -15,16 +15,15 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-/// What `XDELEX` and `XACKDEL` reply for an ID.
-const NOT_FOUND: i64 = -1;
-const DELETED: i64 = 1;
-const STILL_REFERENCED: i64 = 2;
+/// The per-ID reply codes of `XDELEX` and `XACKDEL`.
+const REPLY_NOT_FOUND: i64 = -1;
+const REPLY_DELETED: i64 = 1;
+const REPLY_STILL_REFERENCED: i64 = 2;
 
-/// Handles `XDEL key id …`.
-pub(super) fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let counts = space.rules().counts_removed_entries();
-    space.edit(args[1], Stream, |stream| {
-        let mut ids = ids::read_all(if stream.is_empty() { &[] } else { &args[2..] })?;
+    space.modify(args[1], Stream, |stream| {
+        let mut ids = ids::parse_all(if stream.is_empty() { &[] } else { &args[2..] })?;
         ids.retain(|&id| stream.remove_entry(id));
         record_deletions(stream, &ids, counts);
         reply.count(ids.len());
@@ -36,25 +35,25 @@ pub(super) fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 pub(super) fn delete_ids(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, name) = (args[1], (args.id() == Id::XACKDEL).then(|| args[2]));
     let (options, mut deleted) = (&args[2 + usize::from(name.is_some())..], Vec::new());
-    space.edit(key, Stream, |stream| -> Outcome {
+    space.modify(key, Stream, |stream| -> Outcome {
         let ((policy, texts), own) = (read_options(options)?, name.and_then(|it| stream.group(it)));
         reply.array(texts.len());
         if stream.is_empty() || name.is_some() && own.is_none() {
-            (0..texts.len()).for_each(|_| reply.integer(NOT_FOUND));
+            (0..texts.len()).for_each(|_| reply.integer(REPLY_NOT_FOUND));
             return Ok(());
         }
         let references = GroupReferences::for_policy(stream, policy);
-        for id in ids::read_all(texts)? {
-            work::check(0)?;
+        for id in ids::parse_all(texts)? {
+            work::check_limits(0)?;
             reply.integer(if own.is_some_and(|group| group.acknowledge(stream, &[id]) == 0) {
-                NOT_FOUND
+                REPLY_NOT_FOUND
             } else if references.is_protected(stream, id) {
-                STILL_REFERENCED
+                REPLY_STILL_REFERENCED
             } else {
                 references.remove_pending(stream, &[id])?;
                 let was_there = stream.remove_entry(id);
                 deleted.extend(was_there.then_some(id));
-                if was_there || own.is_some() { DELETED } else { NOT_FOUND }
+                if was_there || own.is_some() { REPLY_DELETED } else { REPLY_NOT_FOUND }
             });
         }
         record_deletions(stream, &deleted, true);

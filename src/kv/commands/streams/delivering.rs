@@ -10,7 +10,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, EntryFields, Group, Update};
 
-use super::lookup::{check_name, no_group};
+use super::lookup::{check_name, no_group_error};
 use super::member::{GroupConsumer, redelivery_update};
 use super::query::ReadQuery;
 use super::{ids, replies};
@@ -43,24 +43,27 @@ struct Delivery<'a> {
     /// The encoded entries selected so far, and their count. A read of pending entries includes deleted ones.
     entries: Reply,
     count: usize,
-    /// In how many milliseconds the next pending entry can be claimed.
+    /// The milliseconds until the next pending entry has been idle long enough to be claimed.
     idle_in_ms: Option<u64>,
 }
 
-pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let reader = GroupReader::from_args(space, args)?;
     let sources = reader.query.keys.iter().zip(reader.query.ids);
-    let mut shares =
-        sources.map(|(key, id)| reader.begin(space, key, id)).collect::<Result<Vec<_>, _>>()?;
+    let mut shares = sources
+        .map(|(key, id)| reader.begin_delivery(space, key, id))
+        .collect::<Result<Vec<_>, _>>()?;
     let (mut found, mut streams) = (space.inner_reply(Vec::new()), 0);
     let (mut unmarked, mut keys) = (0, BTreeSet::new());
     for at in 0..shares.len() {
         if shares.len() > 1 && !keys.insert(shares[at].key) {
             if space.rules().bounds_repeated_arguments() {
-                work::check(0)?;
+                work::check_limits(0)?;
             }
             // If a stream is listed twice, the second read must see the effects of the first.
-            shares[unmarked..at].iter().try_for_each(|share| reader.record(space, share))?;
+            shares[unmarked..at]
+                .iter()
+                .try_for_each(|share| reader.record_delivery(space, share))?;
             (unmarked, shares[at].group) = (at, reader.find_group(space, shares[at].key)?);
         }
         streams += usize::from(reader.select_entries(space, &mut shares[at], &mut found)?);
@@ -73,10 +76,10 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         reply.check_size()?;
     }
     // Every new entry makes all blocked readers retry, so a retry that finds nothing skips the update.
-    if streams > 0 || !matches!(space.attempt, Attempt::Retry | Attempt::Last) {
-        shares[unmarked..].iter().try_for_each(|share| reader.record(space, share))?;
+    if streams > 0 || !matches!(space.blocking, Attempt::Retry | Attempt::Last) {
+        shares[unmarked..].iter().try_for_each(|share| reader.record_delivery(space, share))?;
     }
-    match (streams, reader.query.deadline, space.attempt) {
+    match (streams, reader.query.deadline, space.blocking) {
         (0, Some(deadline), Attempt::First | Attempt::Retry) => {
             space.unblocks_in_ms = shares.iter().filter_map(|share| share.idle_in_ms).min();
             let wait = Wait::new(space.scope.database, Stream, reader.query.keys, deadline);
@@ -96,7 +99,7 @@ pub(crate) fn validate_group_read(
     for (key, id) in reader.query.keys.iter().zip(reader.query.ids) {
         match ask(space, &[b"XPENDING", key, reader.group, b"-", b"+", b"0"]) {
             Err(it) if Signal::read(it.message().as_bytes()) == Some(Signal::NoConsumerGroup) => {
-                return Err(no_group([key, reader.group], ERROR_SUFFIX));
+                return Err(no_group_error([key, reader.group], ERROR_SUFFIX));
             }
             outcome => outcome?,
         }
@@ -107,7 +110,7 @@ pub(crate) fn validate_group_read(
 
 impl<'a> GroupReader<'a> {
     fn from_args(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
-        let query = ReadQuery::read(space, args)?;
+        let query = ReadQuery::parse(space, args)?;
         let [group, consumer] = query
             .group_and_consumer
             .ok_or(static_error("ERR Missing GROUP option for XREADGROUP"))?;
@@ -121,7 +124,7 @@ impl<'a> GroupReader<'a> {
         })
     }
 
-    fn begin(
+    fn begin_delivery(
         &self,
         space: &Keyspace<'_>,
         key: &'a [u8],
@@ -134,7 +137,7 @@ impl<'a> GroupReader<'a> {
 
     fn find_group(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<Group, Failure> {
         let group = space.look_up_collection(key, Stream)?.group(self.group);
-        group.ok_or_else(|| no_group([key, self.group], ERROR_SUFFIX))
+        group.ok_or_else(|| no_group_error([key, self.group], ERROR_SUFFIX))
     }
 
     /// Selects the entries to read from one stream. Returns whether it appended the key and its entries to `found`.
@@ -144,8 +147,8 @@ impl<'a> GroupReader<'a> {
         share: &mut Delivery<'_>,
         found: &mut Reply,
     ) -> Result<bool, Failure> {
-        if self.query.idle_ms.is_some() && !share.group.is_sorted_by_time() {
-            space.edit(share.key, Stream, |stream| {
+        if self.query.claim_idle_ms.is_some() && !share.group.is_sorted_by_time() {
+            space.modify(share.key, Stream, |stream| {
                 share.group.sort_by_time(stream);
                 stream.put_group(self.group, &share.group);
             })?;
@@ -190,13 +193,13 @@ impl<'a> GroupReader<'a> {
     }
 
     fn select_idle(&self, stream: &Collection<'_>, share: &mut Delivery<'_>) -> Outcome {
-        let Some(idle_min) = self.query.idle_ms else { return Ok(()) };
+        let Some(idle_min) = self.query.claim_idle_ms else { return Ok(()) };
         let mut entries = stream.entry_finder();
         let mut oldest = share.group.pending_by_age(stream);
         while self.has_capacity(share)
             && let Some((id, time_ms)) = oldest.next()
         {
-            work::check(0)?;
+            work::check_limits(0)?;
             let idle_ms = self.date_ms.saturating_sub(time_ms);
             if idle_ms < idle_min {
                 share.idle_in_ms = Some(idle_min - idle_ms);
@@ -216,7 +219,8 @@ impl<'a> GroupReader<'a> {
         while self.has_capacity(share)
             && let Some(entry) = newer.next()
         {
-            share.write((entry.id, Some(entry.fields)), self.query.idle_ms.map(|_| [0, 0]))?;
+            share
+                .write((entry.id, Some(entry.fields)), self.query.claim_idle_ms.map(|_| [0, 0]))?;
             share.new.push(entry.id);
         }
         Ok(())
@@ -225,12 +229,11 @@ impl<'a> GroupReader<'a> {
     /// Returns whether another entry fits the reply. Free memory matters only through `reply_budget`, because a
     /// cross-group transaction runs the command twice and needs the same result.
     fn has_capacity(&self, share: &Delivery<'_>) -> bool {
-        share.count < self.query.count
+        share.count < self.query.limit
             && share.entries.len() < self.query.bytes_max(self.reply_budget)
     }
 
-    /// Records the selected entries as delivered to the consumer.
-    fn record(&self, space: &mut Keyspace<'_>, share: &Delivery<'_>) -> Outcome {
+    fn record_delivery(&self, space: &mut Keyspace<'_>, share: &Delivery<'_>) -> Outcome {
         GroupConsumer::update(
             space,
             [share.key, self.group, self.consumer],
@@ -244,7 +247,7 @@ impl<'a> GroupReader<'a> {
                     if self.query.no_ack {
                         stream.mark_entries_skipped(member.group.last_id);
                     }
-                    let counters = stream.counters();
+                    let counters = stream.lag_counters();
                     share.new.iter().for_each(|&id| counters.advance_group(&mut member.group, id));
                 }
                 let pending = if self.query.no_ack { &[][..] } else { &share.new };
@@ -267,9 +270,9 @@ impl Delivery<'_> {
         let reply = &mut self.entries;
         self.count += 1;
         reply.array(if past.is_some() { 4 } else { 2 });
-        replies::id(id, reply);
-        replies::fields(fields, reply)?;
-        past.into_iter().flatten().for_each(|number| replies::number(number, reply));
+        replies::write_id(id, reply);
+        replies::write_fields(fields, reply)?;
+        past.into_iter().flatten().for_each(|number| replies::write_number(number, reply));
         Ok(())
     }
 }
@@ -284,6 +287,6 @@ fn history_after(id: &[u8]) -> Result<Option<StreamId>, Failure> {
             char::from(id[0])
         ))),
         // Redis treats the maximum ID like `>`.
-        _ => ids::read(id, 0).map(|id| (id != StreamId::MAX).then_some(id)),
+        _ => ids::parse(id, 0).map(|id| (id != StreamId::MAX).then_some(id)),
     }
 }

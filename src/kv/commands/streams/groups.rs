@@ -8,28 +8,28 @@ use sunstar_store::collection::{Collection, Header};
 use super::lookup::{bad_subcommand, check_name, group_of_subcommand};
 use super::options::take_value;
 use super::{ids, replies};
-use crate::calls::arguments::{integer, is_arg};
+use crate::calls::arguments::{is_arg, parse_int};
 use crate::calls::failure::{Failure, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-const NEEDS_KEY: Failure = static_error(
+const KEY_REQUIRED_ERROR: Failure = static_error(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
      to create an empty stream automatically.",
 );
 
 /// How many pending IDs of a deleted consumer are in memory at a time.
-const BATCH: usize = 4_096;
+const IDS_PER_BATCH: usize = 4_096;
 
-/// Handles `CREATE key group id [MKSTREAM] [ENTRIESREAD count]`.
+/// Handles `XGROUP CREATE key group id [MKSTREAM] [ENTRIESREAD count]`.
 pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (options, rules) = (GroupOptions::read(args)?, space.rules());
-    space.edit(args[2], Stream, |stream| {
-        if stream.is_empty() && !options.makes_stream {
-            return Err(NEEDS_KEY);
+    let (options, rules) = (GroupOptions::parse(args)?, space.rules());
+    space.modify(args[2], Stream, |stream| {
+        if stream.is_empty() && !options.creates_stream {
+            return Err(KEY_REQUIRED_ERROR);
         }
-        let position = options.position(stream, args)?;
+        let position = options.read_position(stream, args)?;
         if stream.group(args[3]).is_some() {
             return Err(static_error("BUSYGROUP Consumer Group name already exists"));
         }
@@ -43,12 +43,12 @@ pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     })?
 }
 
-/// Handles `SETID key group id [ENTRIESREAD count]`.
+/// Handles `XGROUP SETID key group id [ENTRIESREAD count]`.
 pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let options = GroupOptions::read(args)?;
-    edit(space, args, &mut |stream| {
+    let options = GroupOptions::parse(args)?;
+    edit_stream(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
-        let (last, entries_read) = options.position(stream, args)?;
+        let (last, entries_read) = options.read_position(stream, args)?;
         if last > group.last_id {
             stream.mark_entries_skipped(group.last_id);
         }
@@ -59,23 +59,21 @@ pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     })
 }
 
-/// Handles `DESTROY key group`.
 pub(super) fn destroy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    edit(space, args, &mut |stream| {
+    edit_stream(space, args, &mut |stream| {
         let group = stream.group(args[3]).inspect(|group| stream.remove_group(args[3], group));
         reply.integer(group.is_some().into());
         Ok(())
     })
 }
 
-/// Handles `CREATECONSUMER key group consumer`.
 pub(super) fn create_consumer(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
     let date = space.unix_ms();
-    edit(space, args, &mut |stream| {
+    edit_stream(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
         check_name(args[4])?;
         let is_new = group.consumer(stream, args[4]).is_none();
@@ -88,23 +86,23 @@ pub(super) fn create_consumer(
     })
 }
 
-/// Handles `DELCONSUMER key group consumer`.
 pub(super) fn delete_consumer(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    edit(space, args, &mut |stream| {
+    edit_stream(space, args, &mut |stream| {
         let group = group_of_subcommand(stream, args)?;
         let Some(consumer) = group.consumer(stream, args[4]) else {
             reply.integer(0);
             return Ok(());
         };
-        replies::number(group.owned_count(stream, consumer.id), reply);
+        replies::write_number(group.owned_count(stream, consumer.id), reply);
         let mut next = Some(StreamId::ZERO);
         while let Some(first) = next {
-            work::check(0)?;
-            let ids: Vec<_> = group.pending_ids(stream, consumer.id, first).take(BATCH).collect();
+            work::check_limits(0)?;
+            let ids: Vec<_> =
+                group.pending_ids(stream, consumer.id, first).take(IDS_PER_BATCH).collect();
             group.acknowledge(stream, &ids);
             next = ids.last().and_then(|id| id.next());
         }
@@ -114,31 +112,33 @@ pub(super) fn delete_consumer(
 }
 
 /// Modifies a stream that must exist, and wakes its blocked readers: their group may have been deleted or rewound.
-fn edit(
+fn edit_stream(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
     change: &mut dyn FnMut(&mut Collection<'_>) -> Outcome,
 ) -> Outcome {
-    space.edit(args[2], Stream, |it| if it.is_empty() { Err(NEEDS_KEY) } else { change(it) })??;
+    space.modify(args[2], Stream, |it| {
+        if it.is_empty() { Err(KEY_REQUIRED_ERROR) } else { change(it) }
+    })??;
     space.signal_key_ready(args[2], Stream);
     Ok(())
 }
 
-/// The options of `CREATE` and `SETID`.
+/// The options of `XGROUP CREATE` and `XGROUP SETID`.
 #[derive(Default)]
 struct GroupOptions {
-    makes_stream: bool,
+    creates_stream: bool,
     entries_read: Option<u64>,
 }
 
 impl GroupOptions {
-    fn read(args: Args<'_>) -> Result<Self, Failure> {
+    fn parse(args: Args<'_>) -> Result<Self, Failure> {
         let (mut options, mut rest) = (Self::default(), &args[5..]);
         while let Some(word) = rest.split_off_first() {
             if is_arg(word, "MKSTREAM") && args.id() == Id::XGROUP_CREATE {
-                options.makes_stream = true;
+                options.creates_stream = true;
             } else if let Some(count) = take_value(word, "ENTRIESREAD", &mut rest) {
-                options.entries_read = match integer(count)? {
+                options.entries_read = match parse_int(count)? {
                     ..-1 => {
                         return Err(static_error(
                             "ERR value for ENTRIESREAD must be positive or -1",
@@ -154,19 +154,19 @@ impl GroupOptions {
     }
 
     /// Returns the group's last ID, and how many entries it has read.
-    fn position(
+    fn read_position(
         &self,
         stream: &Collection<'_>,
         args: Args<'_>,
     ) -> Result<(StreamId, Option<u64>), Failure> {
-        let counters = stream.counters();
+        let counters = stream.lag_counters();
         let last = match (args[4], args.id()) {
             // Only repeated options can produce more than 8 arguments.
             _ if args.len() > 8 => return Err(bad_subcommand(args)),
             (b"$", _) => counters.header.last_id,
             (b"-", Id::XGROUP_SETID) => StreamId::ZERO,
             (b"+", Id::XGROUP_SETID) => StreamId::MAX,
-            (id, _) => ids::read(id, 0)?,
+            (id, _) => ids::parse(id, 0)?,
         };
         Ok((last, self.entries_read.map(|it| it.min(counters.entries_added()))))
     }

@@ -23,8 +23,8 @@ impl NewId {
     pub(super) fn parse(text: &[u8]) -> Result<Self, Failure> {
         match text {
             b"*" => Ok(Self::Auto),
-            [ms @ .., b'-', b'*'] => number(ms).map(Self::AutoSequence),
-            _ => read(text, 0).map(Self::Exactly),
+            [ms @ .., b'-', b'*'] => parse_id_part(ms).map(Self::AutoSequence),
+            _ => parse(text, 0).map(Self::Exactly),
         }
     }
 
@@ -45,15 +45,14 @@ impl NewId {
 }
 
 /// Parses `ms-sequence`, or `ms` with the default sequence.
-pub(super) fn read(text: &[u8], default_sequence: u64) -> Result<StreamId, Failure> {
-    let mut numbers = text.splitn(2, |&byte| byte == b'-').map(number);
+pub(super) fn parse(text: &[u8], default_sequence: u64) -> Result<StreamId, Failure> {
+    let mut numbers = text.splitn(2, |&byte| byte == b'-').map(parse_id_part);
     let ms = numbers.next().ok_or(INVALID_ID)??;
     Ok(StreamId::new(ms, numbers.next().unwrap_or(Ok(default_sequence))?))
 }
 
-/// Parses the IDs of single entries.
-pub(super) fn read_all(texts: &[&[u8]]) -> Result<Vec<StreamId>, Failure> {
-    texts.iter().map(|text| read(text, 0)).collect()
+pub(super) fn parse_all(texts: &[&[u8]]) -> Result<Vec<StreamId>, Failure> {
+    texts.iter().map(|text| parse(text, 0)).collect()
 }
 
 /// Parses one end of an ID range into an inclusive bound.
@@ -66,14 +65,14 @@ pub(super) fn bound(text: &[u8], end: End) -> Result<StreamId, Failure> {
         b"-" => Ok(StreamId::ZERO),
         b"+" => Ok(StreamId::MAX),
         [b'(', id @ ..] => {
-            let id = read(id, sequence)?.0.checked_add_signed(inward).map(StreamId);
+            let id = parse(id, sequence)?.0.checked_add_signed(inward).map(StreamId);
             id.ok_or_else(|| formatted(format!("ERR invalid {name} ID for the interval")))
         }
-        _ => read(text, sequence),
+        _ => parse(text, sequence),
     }
 }
 
-fn number(text: &[u8]) -> Result<u64, Failure> {
+fn parse_id_part(text: &[u8]) -> Result<u64, Failure> {
     work::charge_parsing(text);
     str::from_utf8(text.trim_ascii_start()).ok().and_then(|it| it.parse().ok()).ok_or(INVALID_ID)
 }

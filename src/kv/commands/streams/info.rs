@@ -2,20 +2,19 @@
 
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
-use sunstar_store::collection::{Collection, Consumer, ConsumerId, Counters, Group};
+use sunstar_store::collection::{Collection, Consumer, ConsumerId, Group, LagCounters};
 
-use super::lookup::{NO_KEY, bad_subcommand, group_of_subcommand};
+use super::lookup::{NO_KEY_ERROR, bad_subcommand, group_of_subcommand};
 use super::{replies, trimming};
-use crate::calls::arguments::{integer, is_arg, magnitude};
+use crate::calls::arguments::{abs_usize, is_arg, parse_int};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-/// How many entries each list of `FULL` has by default.
+/// The default `COUNT` of `XINFO STREAM FULL`: the number of entries in each list of the reply.
 const DEFAULT_COUNT: usize = 10;
 
-/// Handles `CONSUMERS key group`.
 pub(super) fn consumers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (stream, date) = (existing_stream(space, args)?, space.unix_ms());
     let group = group_of_subcommand(&stream, args)?;
@@ -24,54 +23,53 @@ pub(super) fn consumers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     for (name, consumer) in group.consumers(&stream) {
         reply.map(4);
         field("name", reply).element(name)?;
-        replies::number(group.owned_count(&stream, consumer.id), field("pending", reply));
+        replies::write_number(group.owned_count(&stream, consumer.id), field("pending", reply));
         field("idle", reply).integer(since(consumer.seen_ms));
         field("inactive", reply).integer(consumer.active_ms.map_or(-1, since));
     }
     Ok(())
 }
 
-/// Handles `GROUPS key`.
-pub(super) fn groups(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xinfo_groups(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let stream = existing_stream(space, args)?;
-    let counters = stream.counters();
+    let counters = stream.lag_counters();
     reply.array(stream.group_count());
     for (name, group) in stream.groups() {
         reply.map(6);
         field("name", reply).element(name)?;
         field("consumers", reply).count(group.consumer_count(&stream));
-        replies::number(group.pending_count(&stream), field("pending", reply));
+        replies::write_number(group.pending_count(&stream), field("pending", reply));
         write_position(&counters, &group, reply);
     }
     Ok(())
 }
 
-/// Handles `STREAM key [FULL [COUNT count]]`.
-pub(super) fn stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+/// Handles `XINFO STREAM key [FULL [COUNT count]]`.
+pub(super) fn xinfo_stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let stream = existing_stream(space, args)?;
     let count = match args[3..] {
         [] => None,
         [full] if is_arg(full, "FULL") => Some(DEFAULT_COUNT),
         [full, word, count] if is_arg(full, "FULL") && is_arg(word, "COUNT") => {
-            Some(match integer(count)? {
+            Some(match parse_int(count)? {
                 ..0 => DEFAULT_COUNT,
                 0 => usize::MAX,
-                count => magnitude(count),
+                count => abs_usize(count),
             })
         }
         _ => return Err(bad_subcommand(args)),
     };
-    let (counters, blocks) = (stream.counters(), trimming::block_count(&stream));
+    let (counters, blocks) = (stream.lag_counters(), trimming::block_count(&stream));
     reply.map(if count.is_some() { 9 } else { 10 });
-    replies::number(counters.length, field("length", reply));
+    replies::write_number(counters.length, field("length", reply));
     field("radix-tree-keys", reply).count(blocks);
     field("radix-tree-nodes", reply).count(blocks + 1);
-    replies::id(counters.header.last_id, field("last-generated-id", reply));
-    replies::id(counters.header.max_deleted_id, field("max-deleted-entry-id", reply));
-    replies::number(counters.entries_added(), field("entries-added", reply));
-    replies::id(counters.first_id, field("recorded-first-entry-id", reply));
+    replies::write_id(counters.header.last_id, field("last-generated-id", reply));
+    replies::write_id(counters.header.max_deleted_id, field("max-deleted-entry-id", reply));
+    replies::write_number(counters.entries_added(), field("entries-added", reply));
+    replies::write_id(counters.first_id, field("recorded-first-entry-id", reply));
     if let Some(count) = count {
-        return FullReport { stream: &stream, counters, count }.write(reply);
+        return FullReport { stream: &stream, counters, entries_max: count }.write(reply);
     }
     field("groups", reply).count(stream.group_count());
     for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
@@ -86,16 +84,16 @@ pub(super) fn stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 /// The writer of the additional sections of `XINFO STREAM FULL`.
 struct FullReport<'a> {
     stream: &'a Collection<'a>,
-    counters: Counters,
+    counters: LagCounters,
     /// The maximum number of entries in each list of the reply.
-    count: usize,
+    entries_max: usize,
 }
 
 impl FullReport<'_> {
     fn write(&self, reply: &mut Reply) -> Outcome {
         let (stream, ranks) = (self.stream, self.stream.entry_ranks());
-        field("entries", reply).array(ranks.len().min(self.count));
-        let mut entries = stream.entries_in(ranks, false).take(self.count);
+        field("entries", reply).array(ranks.len().min(self.entries_max));
+        let mut entries = stream.entries_in(ranks, false).take(self.entries_max);
         entries.try_for_each(|entry| replies::entry(entry, reply))?;
         field("groups", reply).array(stream.group_count());
         stream.groups().try_for_each(|(name, group)| self.write_group(name, &group, reply))
@@ -108,19 +106,19 @@ impl FullReport<'_> {
         reply.map(7 + usize::from(released > 0));
         field("name", reply).element(name)?;
         write_position(&self.counters, group, reply);
-        replies::number(group.pending_count(stream), field("pel-count", reply));
+        replies::write_number(group.pending_count(stream), field("pel-count", reply));
         if released > 0 {
-            replies::number(released, field("nacked-count", reply));
+            replies::write_number(released, field("nacked-count", reply));
         }
-        let pending = || group.pending_from_id(stream, StreamId::ZERO).take(self.count);
+        let pending = || group.pending_from_id(stream, StreamId::ZERO).take(self.entries_max);
         field("pending", reply).array(pending().count());
         for (id, delivery) in pending() {
             reply.array(4);
-            replies::id(id, reply);
+            replies::write_id(id, reply);
             reply.element(group.name_of(stream, delivery.owner))?;
-            replies::number(delivery.time_ms, reply);
-            replies::number(delivery.count, reply);
-            work::check(0)?;
+            replies::write_number(delivery.time_ms, reply);
+            replies::write_number(delivery.count, reply);
+            work::check_limits(0)?;
         }
         field("consumers", reply).array(group.consumer_count(stream));
         group.consumers(stream).try_for_each(|named| self.write_consumer(group, named, reply))
@@ -135,29 +133,30 @@ impl FullReport<'_> {
         let stream = self.stream;
         reply.map(5);
         field("name", reply).element(name)?;
-        replies::number(consumer.seen_ms, field("seen-time", reply));
+        replies::write_number(consumer.seen_ms, field("seen-time", reply));
         field("active-time", reply).integer(consumer.active_ms.map_or(-1, u64::cast_signed));
-        replies::number(group.owned_count(stream, consumer.id), field("pel-count", reply));
-        let owned = || group.pending_ids(stream, consumer.id, StreamId::ZERO).take(self.count);
+        replies::write_number(group.owned_count(stream, consumer.id), field("pel-count", reply));
+        let owned =
+            || group.pending_ids(stream, consumer.id, StreamId::ZERO).take(self.entries_max);
         field("pending", reply).array(owned().count());
         owned().try_for_each(|id| {
             let (time_ms, count) =
                 group.delivery(stream, id).map_or((0, 0), |it| (it.time_ms, it.count));
             reply.array(3);
-            replies::id(id, reply);
-            replies::number(time_ms, reply);
-            replies::number(count, reply);
-            reply.check_size().and_then(|()| work::check(0))
+            replies::write_id(id, reply);
+            replies::write_number(time_ms, reply);
+            replies::write_number(count, reply);
+            reply.check_size().and_then(|()| work::check_limits(0))
         })
     }
 }
 
 fn existing_stream<'s>(space: &'s Keyspace<'_>, args: Args<'_>) -> Result<Collection<'s>, Failure> {
-    Some(space.look_up_collection(args[2], Stream)?).filter(|it| !it.is_empty()).ok_or(NO_KEY)
+    Some(space.look_up_collection(args[2], Stream)?).filter(|it| !it.is_empty()).ok_or(NO_KEY_ERROR)
 }
 
-fn write_position(counters: &Counters, group: &Group, reply: &mut Reply) {
-    replies::id(group.last_id, field("last-delivered-id", reply));
+fn write_position(counters: &LagCounters, group: &Group, reply: &mut Reply) {
+    replies::write_id(group.last_id, field("last-delivered-id", reply));
     let read = group.entries_read.map(u64::cast_signed);
     for (name, number) in [("entries-read", read), ("lag", counters.lag(group))] {
         match number {
@@ -167,7 +166,6 @@ fn write_position(counters: &Counters, group: &Group, reply: &mut Reply) {
     }
 }
 
-/// Writes the name of a field, whose value is to follow.
 fn field<'r>(name: &str, reply: &'r mut Reply) -> &'r mut Reply {
     reply.bulk(name.as_bytes());
     reply

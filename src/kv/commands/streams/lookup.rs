@@ -9,7 +9,7 @@ use crate::calls::failure::{Failure, formatted, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, Outcome};
 
-pub(super) const NO_KEY: Failure = static_error("ERR no such key");
+pub(super) const NO_KEY_ERROR: Failure = static_error("ERR no such key");
 
 /// The limit on the bytes of an argument quoted in an error message.
 const QUOTED_BYTES_MAX: usize = 1_024;
@@ -17,19 +17,19 @@ const QUOTED_BYTES_MAX: usize = 1_024;
 /// Records a stream's keyspace event explicitly, for events that cannot be derived from a change of the key.
 pub(super) fn emit_event(space: &mut Keyspace<'_>, key: &[u8], event: &'static str) {
     let database = space.scope.database;
-    space.tables_mut().recorder_mut().add_key_event((b't', event), database, key);
+    space.tables_mut().events_mut().add_key_event((b't', event), database, key);
 }
 
 /// Suppresses the command's keyspace event, for commands that changed only internal state.
 pub(super) fn suppress_event(space: &mut Keyspace<'_>) {
-    let recorder = space.tables_mut().recorder_mut();
+    let recorder = space.tables_mut().events_mut();
     let touches = recorder.replace_changes(None);
     recorder.replace_changes(touches.map(|_| Vec::new()));
 }
 
 /// Looks up the consumer group named by the arguments `COMMAND key group …`.
-pub(super) fn group(stream: &Collection<'_>, args: Args<'_>) -> Result<Group, Failure> {
-    stream.group(args[2]).ok_or_else(|| no_group([args[1], args[2]], ""))
+pub(super) fn consumer_group(stream: &Collection<'_>, args: Args<'_>) -> Result<Group, Failure> {
+    stream.group(args[2]).ok_or_else(|| no_group_error([args[1], args[2]], ""))
 }
 
 /// Looks up the consumer group named by the arguments `CONTAINER SUBCOMMAND key group …`.
@@ -38,15 +38,15 @@ pub(super) fn group_of_subcommand(
     args: Args<'_>,
 ) -> Result<Group, Failure> {
     stream.group(args[3]).ok_or_else(|| {
-        let [key, group] = [args[2], args[3]].map(shorten);
+        let [key, group] = [args[2], args[3]].map(truncate_for_error);
         formatted(no_consumer_group(format_args!(
             "No such consumer group '{group}' for key name '{key}'"
         )))
     })
 }
 
-pub(super) fn no_group(names: [&[u8]; 2], context: &str) -> Failure {
-    let [key, group] = names.map(shorten);
+pub(super) fn no_group_error(names: [&[u8]; 2], context: &str) -> Failure {
+    let [key, group] = names.map(truncate_for_error);
     formatted(no_consumer_group(format_args!(
         "No such key '{key}' or consumer group '{group}'{context}"
     )))
@@ -61,12 +61,13 @@ pub(super) const fn check_name(name: &[u8]) -> Outcome {
 }
 
 pub(super) fn bad_subcommand(args: Args<'_>) -> Failure {
-    let (container, own) = (shorten(args[0]).to_ascii_uppercase(), shorten(args[1]));
+    let (container, own) =
+        (truncate_for_error(args[0]).to_ascii_uppercase(), truncate_for_error(args[1]));
     formatted(format!(
         "ERR unknown subcommand or wrong number of arguments for '{own}'. Try {container} HELP."
     ))
 }
 
-pub(super) fn shorten(text: &[u8]) -> Cow<'_, str> {
+pub(super) fn truncate_for_error(text: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&text[..text.len().min(QUOTED_BYTES_MAX)])
 }

@@ -24,7 +24,7 @@ impl GroupConsumer {
     ) -> Result<T, Failure> {
         check_name(name)?;
         let (seen_ms, rules) = (space.unix_ms(), space.rules());
-        let (is_new, result) = space.edit(key, Stream, |stream| {
+        let (is_new, result) = space.modify(key, Stream, |stream| {
             let (mut changed, known) = (group, group.consumer(stream, name));
             if rules.searches_pending_entries() {
                 changed.make_searchable_if_small(stream);
@@ -46,7 +46,6 @@ impl GroupConsumer {
         Ok(result)
     }
 
-    /// Returns the record of a first delivery to this consumer at the current time.
     pub(super) const fn first_delivery(&self) -> Delivery {
         Delivery { owner: self.consumer.id, time_ms: self.consumer.seen_ms, count: 1 }
     }

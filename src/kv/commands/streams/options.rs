@@ -5,7 +5,7 @@ use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
 
 use super::ids::{self, NewId};
-use crate::calls::arguments::{integer, is_arg};
+use crate::calls::arguments::{is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
 use crate::calls::{Args, Outcome};
 
@@ -51,7 +51,7 @@ impl DeletePolicy {
 
 impl AddTrimOptions {
     /// Parses the options, and also returns the arguments after the ID.
-    pub(super) fn read(args: Args<'_>, rules: Rules) -> Result<(Self, &[&[u8]]), Failure> {
+    pub(super) fn parse(args: Args<'_>, rules: Rules) -> Result<(Self, &[&[u8]]), Failure> {
         let (mut options, mut rest, adds) =
             (Self::default(), &args.all[2..], args.id() == Id::XADD);
         while options.id.is_none()
@@ -60,7 +60,7 @@ impl AddTrimOptions {
             if (is_arg(word, "MAXLEN") || is_arg(word, "MINID")) && !rest.is_empty() {
                 options.read_threshold(word, &mut rest)?;
             } else if let Some(limit) = take_value(word, "LIMIT", &mut rest) {
-                options.limit = Some(unsigned(limit, "ERR The LIMIT argument must be >= 0.")?);
+                options.limit = Some(parse_u64(limit, "ERR The LIMIT argument must be >= 0.")?);
             } else if options.policy.is_none()
                 && rules.trims_like_redis()
                 && let Some(policy) = DeletePolicy::parse(word)
@@ -95,16 +95,16 @@ impl AddTrimOptions {
         }
         let threshold = rest.split_off_first().ok_or(SYNTAX)?;
         self.threshold = Some(if is_arg(word, "MAXLEN") {
-            TrimTo::MaxLen(unsigned(threshold, "ERR The MAXLEN argument must be >= 0.")?)
+            TrimTo::MaxLen(parse_u64(threshold, "ERR The MAXLEN argument must be >= 0.")?)
         } else {
-            TrimTo::MinId(ids::read(threshold, 0)?)
+            TrimTo::MinId(ids::parse(threshold, 0)?)
         });
         Ok(())
     }
 }
 
-pub(super) fn unsigned(text: &[u8], if_negative: &'static str) -> Result<usize, Failure> {
-    usize::try_from(integer(text)?).map_err(|_| static_error(if_negative))
+pub(super) fn parse_u64(text: &[u8], if_negative: &'static str) -> Result<usize, Failure> {
+    usize::try_from(parse_int(text)?).map_err(|_| static_error(if_negative))
 }
 
 fn syntax_error(reason: &str) -> Failure {

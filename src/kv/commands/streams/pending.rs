@@ -9,7 +9,7 @@ use sunstar_store::collection::{Collection, ConsumerId, Delivery, Group};
 use super::lookup;
 use super::member::is_idle;
 use super::{ids, replies};
-use crate::calls::arguments::{End, integer, is_arg, magnitude};
+use crate::calls::arguments::{End, abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -17,34 +17,33 @@ use crate::calls::{Args, Outcome, work};
 
 /// The optional arguments of `XPENDING`: `[IDLE ms] start end count [consumer]`.
 struct PendingFilter<'a> {
-    idle_ms: i64,
+    min_idle_ms: i64,
     first_id: StreamId,
     last_id: StreamId,
-    count: usize,
+    entries_max: usize,
     consumer: Option<&'a [u8]>,
 }
 
-/// Handles `XPENDING key group [filter]`.
-pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xpending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let filter = (args.len() > 3).then(|| PendingFilter::parse(&args.all[3..])).transpose()?;
     let stream = space.look_up_collection(args[1], Stream)?;
-    let group = lookup::group(&stream, args)?;
+    let group = lookup::consumer_group(&stream, args)?;
     let Some(filter) = filter else { return summarise(&stream, &group, space.rules(), reply) };
     let (date, mut rows, mut count) = (space.unix_ms(), space.inner_reply(Vec::new()), 0);
     let mut candidates =
         filter.candidates(&stream, group, date).take_while(|it| it.0 <= filter.last_id);
-    while count < filter.count
+    while count < filter.entries_max
         && let Some((id, delivery)) = candidates.next()
     {
-        work::check(0)?;
-        if is_idle(delivery, filter.idle_ms, date) {
+        work::check_limits(0)?;
+        if is_idle(delivery, filter.min_idle_ms, date) {
             let Delivery { owner, time_ms, .. } = delivery;
             rows.array(4);
-            replies::id(id, &mut rows);
+            replies::write_id(id, &mut rows);
             rows.element(group.name_of(&stream, owner))?;
             let idle_ms = date.saturating_sub(time_ms).cast_signed();
             rows.integer(if owner == ConsumerId::UNOWNED { -1 } else { idle_ms });
-            replies::number(delivery.count, &mut rows);
+            replies::write_number(delivery.count, &mut rows);
             count += 1;
         }
     }
@@ -55,7 +54,7 @@ pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 
 fn summarise(stream: &Collection<'_>, group: &Group, rules: Rules, reply: &mut Reply) -> Outcome {
     reply.array(4);
-    replies::number(group.pending_count(stream), reply);
+    replies::write_number(group.pending_count(stream), reply);
     let first = group.pending_from_id(stream, StreamId::ZERO).next();
     let Some(((first, _), last)) = first.zip(group.last_pending(stream)) else {
         reply.null();
@@ -63,8 +62,8 @@ fn summarise(stream: &Collection<'_>, group: &Group, rules: Rules, reply: &mut R
         reply.null_array();
         return Ok(());
     };
-    replies::id(first, reply);
-    replies::id(last, reply);
+    replies::write_id(first, reply);
+    replies::write_id(last, reply);
     let mut owners = Vec::new();
     if rules.searches_pending_entries() {
         owners.extend(group.owners(stream).map(|(id, count)| (group.name_of(stream, id), count)));
@@ -84,16 +83,16 @@ fn summarise(stream: &Collection<'_>, group: &Group, rules: Rules, reply: &mut R
 
 impl<'a> PendingFilter<'a> {
     fn parse(words: &[&'a [u8]]) -> Result<Self, Failure> {
-        let (idle_ms, rest) = match words {
+        let (min_idle_ms, rest) = match words {
             _ if !(3..=6).contains(&words.len()) => return Err(SYNTAX),
-            [word, idle, rest @ ..] if is_arg(word, "IDLE") => (integer(idle)?, rest),
+            [word, idle, rest @ ..] if is_arg(word, "IDLE") => (parse_int(idle)?, rest),
             _ => (0, words),
         };
-        let [first_id, last_id, count, rest @ ..] = rest else { return Err(SYNTAX) };
-        let count = magnitude(integer(count)?.max(0));
+        let [first_id, last_id, entries_max, rest @ ..] = rest else { return Err(SYNTAX) };
+        let entries_max = abs_usize(parse_int(entries_max)?.max(0));
         let (first_id, last_id) =
             (ids::bound(first_id, End::First)?, ids::bound(last_id, End::Last)?);
-        Ok(Self { idle_ms, first_id, last_id, count, consumer: rest.first().copied() })
+        Ok(Self { min_idle_ms, first_id, last_id, entries_max, consumer: rest.first().copied() })
     }
 
     /// Iterates over the pending entries of the group or consumer from the first ID on. May skip entries that are not idle.
@@ -107,8 +106,8 @@ impl<'a> PendingFilter<'a> {
             Some(None) => return Box::new(std::iter::empty()),
             consumer => consumer.flatten().map(|it| it.id),
         };
-        let time_ms =
-            (self.idle_ms > 0).then(|| date_ms.saturating_sub(self.idle_ms.cast_unsigned()));
+        let time_ms = (self.min_idle_ms > 0)
+            .then(|| date_ms.saturating_sub(self.min_idle_ms.cast_unsigned()));
         group.filter_pending(stream, owner, self.first_id, time_ms)
     }
 }

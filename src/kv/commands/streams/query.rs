@@ -3,7 +3,7 @@
 use sunstar_commands::Id;
 
 use super::options::take_value;
-use crate::calls::arguments::{integer, is_arg, magnitude};
+use crate::calls::arguments::{abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, Outcome, number};
@@ -14,22 +14,20 @@ const DEFAULT_REPLY_BYTES: usize = 64 << 20;
 
 #[derive(Default)]
 pub(super) struct ReadQuery<'a> {
-    /// The maximum number of entries to read from each stream.
-    pub(super) count: usize,
+    pub(super) limit: usize,
     pub(super) deadline: Option<u64>,
-    /// The names of the group and the consumer.
     pub(super) group_and_consumer: Option<[&'a [u8]; 2]>,
     /// `NOACK`: new entries do not become pending.
     pub(super) no_ack: bool,
     /// `CLAIM`: pending entries that have been idle for this long come first.
-    pub(super) idle_ms: Option<u64>,
+    pub(super) claim_idle_ms: Option<u64>,
     pub(super) keys: &'a [&'a [u8]],
     pub(super) ids: &'a [&'a [u8]],
 }
 
 impl<'a> ReadQuery<'a> {
-    pub(super) fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
-        let (mut query, mut rest) = (Self { count: usize::MAX, ..Self::default() }, &args.all[1..]);
+    pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+        let (mut query, mut rest) = (Self { limit: usize::MAX, ..Self::default() }, &args.all[1..]);
         while !matches!(rest, [word, _, ..] if is_arg(word, "STREAMS")) {
             query.read_option(space, args.id(), &mut rest)?;
         }
@@ -45,14 +43,13 @@ impl<'a> ReadQuery<'a> {
 
     /// Returns the reply size at which reading one stream stops, given `room` bytes for all streams.
     pub(super) fn bytes_max(&self, room: usize) -> usize {
-        if self.count < usize::MAX {
+        if self.limit < usize::MAX {
             usize::MAX
         } else {
             (room.min(DEFAULT_REPLY_BYTES) / self.keys.len()).max(1)
         }
     }
 
-    /// Takes one option from `rest`.
     fn read_option(&mut self, space: &Keyspace<'_>, id: Id, rest: &mut &[&'a [u8]]) -> Outcome {
         let check_grouped = |option: &str| match id {
             Id::XREAD => Err(formatted(format!(
@@ -62,9 +59,9 @@ impl<'a> ReadQuery<'a> {
         };
         let word = rest.split_off_first().ok_or(SYNTAX)?;
         if let Some(given) = take_value(word, "COUNT", rest) {
-            self.count = Some(integer(given)?).filter(|&it| it > 0).map_or(usize::MAX, magnitude);
+            self.limit = Some(parse_int(given)?).filter(|&it| it > 0).map_or(usize::MAX, abs_usize);
         } else if let Some(timeout) = take_value(word, "BLOCK", rest) {
-            let millis = number::integer(timeout)
+            let millis = number::to_i64(timeout)
                 .ok_or(static_error("ERR timeout is not an integer or out of range"))?;
             self.deadline = Some(deadline_after(millis, space.now())?);
         } else if let Some(group) = take_value(word, "GROUP", rest) {
@@ -77,10 +74,10 @@ impl<'a> ReadQuery<'a> {
             && let Some(idle) = take_value(word, "CLAIM", rest)
         {
             check_grouped("CLAIM")?;
-            let idle = number::integer(idle)
+            let idle = number::to_i64(idle)
                 .ok_or(static_error("ERR min-idle-time is not an integer or out of range"))?;
             let negative = |_| static_error("ERR min-idle-time must be a positive integer");
-            self.idle_ms = Some(idle.try_into().map_err(negative)?);
+            self.claim_idle_ms = Some(idle.try_into().map_err(negative)?);
         } else {
             return Err(SYNTAX);
         }

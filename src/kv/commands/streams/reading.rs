@@ -8,7 +8,7 @@ use sunstar_store::collection::Kind::Stream;
 
 use super::query::ReadQuery;
 use super::{ids, replies};
-use crate::calls::arguments::{End, integer, is_arg, magnitude};
+use crate::calls::arguments::{End, abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -18,20 +18,19 @@ use crate::calls::{Args, Outcome};
 /// The size at which `XREAD` stops if its reply must fit a frame. One more entry of 1 MiB (1.5 in RESP) still fits.
 const FRAME_REPLY_BYTES: usize = 448 << 10;
 
-/// Handles `XLEN`.
-pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.look_up_collection(args[1], Stream)?.entry_ranks().len());
     Ok(())
 }
 
 /// Handles `XRANGE` and `XREVRANGE`.
-pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (reverse, mut count) = (args.id() == Id::XREVRANGE, usize::MAX);
     let (first, last) = if reverse { (args[3], args[2]) } else { (args[2], args[3]) };
     let (first, last) = (ids::bound(first, End::First)?, ids::bound(last, End::Last)?);
     for option in args[4..].chunks(2) {
         match *option {
-            [word, given] if is_arg(word, "COUNT") => count = magnitude(integer(given)?.max(0)),
+            [word, given] if is_arg(word, "COUNT") => count = abs_usize(parse_int(given)?.max(0)),
             _ => return Err(SYNTAX),
         }
     }
@@ -46,8 +45,8 @@ pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 }
 
 /// Handles `XREAD`. Clients resume from the last ID received, so a long reply is truncated rather than rejected.
-pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let query = ReadQuery::read(space, args)?;
+pub(super) fn xread(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let query = ReadQuery::parse(space, args)?;
     let is_short =
         !space.rules().reads_streams_like_redis() || reply.remaining_bytes() <= CALL_REPLY_MAX;
     let (mut stream_positions, mut found, mut streams) =
@@ -56,7 +55,7 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let (stream, position) = stream_and_position(space, &query, at)?;
         stream_positions.push(position);
         let (mut entries, mut count) = (space.inner_reply(Vec::new()), 0);
-        let mut newer = stream.entries_in(stream.ranks_after_id(position), false).take(query.count);
+        let mut newer = stream.entries_in(stream.ranks_after_id(position), false).take(query.limit);
         let bytes_max = if is_short {
             FRAME_REPLY_BYTES.saturating_sub(found.len())
         } else {
@@ -78,7 +77,7 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             }
         }
     }
-    match (streams, query.deadline, space.attempt) {
+    match (streams, query.deadline, space.blocking) {
         (0, Some(deadline), Attempt::First | Attempt::Retry) => {
             let wait = Wait::new(space.scope.database, Stream, query.keys, deadline);
             return Err(Failure::WouldBlock(Box::new(Wait { stream_positions, ..wait })));
@@ -97,7 +96,7 @@ fn stream_and_position<'s>(
     at: usize,
 ) -> Result<(Collection<'s>, StreamId), Failure> {
     if let Some(&position) = space.stream_positions.get(at) {
-        // A client that already waits is not woken by a value of another type.
+        // Treat a key of the wrong type as empty, so that an already blocked client keeps waiting.
         let stream = space.collection(query.keys[at], Stream);
         return Ok((stream.unwrap_or(Collection::new(Stream)), position));
     }
@@ -112,7 +111,7 @@ fn stream_and_position<'s>(
             "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
                  <consumer> option.",
         )),
-        id => ids::read(id, 0),
+        id => ids::parse(id, 0),
     };
     Ok((stream, position?))
 }

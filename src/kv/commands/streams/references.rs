@@ -5,7 +5,7 @@ use std::ops::Range;
 use sunstar_base::Rules;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
-use sunstar_store::collection::{Collection, Counters, Group};
+use sunstar_store::collection::{Collection, Group, LagCounters};
 
 use super::options::DeletePolicy;
 use crate::calls::failure::Failure;
@@ -14,7 +14,7 @@ use crate::calls::{Outcome, work};
 /// The consumer groups that a removal policy has to consult or update.
 pub(super) struct GroupReferences {
     /// Under `ACKED`: the groups whose unread or unacknowledged entries must not be removed.
-    blockers: Vec<Group>,
+    protecting_groups: Vec<Group>,
     /// Under `DELREF`: the groups from whose pending lists removed entries are dropped.
     groups_to_clean: Vec<Group>,
 }
@@ -25,14 +25,14 @@ impl GroupReferences {
             if policy == wanted { stream.groups().map(|it| it.1).collect() } else { Vec::new() }
         };
         Self {
-            blockers: under(DeletePolicy::Acknowledged),
+            protecting_groups: under(DeletePolicy::Acknowledged),
             groups_to_clean: under(DeletePolicy::DeleteReferences),
         }
     }
 
     /// Returns whether a consumer group has yet to read or acknowledge the entry `id`.
     pub(super) fn is_protected(&self, stream: &Collection<'_>, id: StreamId) -> bool {
-        self.blockers.iter().any(|it| id > it.last_id || it.delivery(stream, id).is_some())
+        self.protecting_groups.iter().any(|it| id > it.last_id || it.delivery(stream, id).is_some())
     }
 
     /// Returns the first `count` entries below rank `end` that no consumer group still needs. The caller removes them.
@@ -43,16 +43,17 @@ impl GroupReferences {
         count: usize,
         rules: Rules,
     ) -> Result<Vec<StreamId>, Failure> {
-        let read = self.blockers.iter().map(|it| it.last_id).min().unwrap_or(StreamId::MAX);
+        let read =
+            self.protecting_groups.iter().map(|it| it.last_id).min().unwrap_or(StreamId::MAX);
         let (start, unread) = (stream.entry_ranks().start, stream.rank_after_id(read));
-        let Counters { first_id, header, .. } = stream.counters();
+        let LagCounters { first_id, header, .. } = stream.lag_counters();
         let mut found = Vec::new();
-        if !rules.keeps_trim_frontier() || self.blockers.is_empty() {
+        if !rules.keeps_trim_frontier() || self.protecting_groups.is_empty() {
             self.collect_unprotected(stream, start..end.min(unread), first_id, count, &mut found)?;
             return Ok(found);
         }
         // Group records are stored after the entries, so updating them does not shift the entries' ranks.
-        self.blockers.iter().for_each(|group| group.flush_acks(stream));
+        self.protecting_groups.iter().for_each(|group| group.flush_acks(stream));
         let id_at = |stream: &Collection<'_>, rank| {
             stream.ids_in(rank..stream.end_of_entries(), false).next()
         };
@@ -61,7 +62,7 @@ impl GroupReferences {
             if found.len() == count {
                 break;
             }
-            work::check(found.len())?;
+            work::check_limits(found.len())?;
             looked_at.push(id);
             found.extend((stream.has_entry(id) && !self.is_protected(stream, id)).then_some(id));
         }
@@ -90,13 +91,13 @@ impl GroupReferences {
     ) -> Result<usize, Failure> {
         let pending_of =
             |group: &Group| group.pending_from_id(stream, first).map(|it| it.0).peekable();
-        let mut pending: Vec<_> = self.blockers.iter().map(pending_of).collect();
+        let mut pending: Vec<_> = self.protecting_groups.iter().map(pending_of).collect();
         let (mut reached, mut ids) = (ranks.start, stream.ids_in(ranks, false));
         while found.len() < count
             && let Some(id) = ids.next()
         {
             meter::charge(pending.len() as u64);
-            work::check(found.len())?;
+            work::check_limits(found.len())?;
             let is_pending = pending.iter_mut().any(|pending| {
                 while pending.next_if(|&it| it < id).is_some() {}
                 pending.peek() == Some(&id)
@@ -111,7 +112,7 @@ impl GroupReferences {
     pub(super) fn remove_pending(&self, stream: &mut Collection<'_>, ids: &[StreamId]) -> Outcome {
         self.groups_to_clean.iter().try_for_each(|group| {
             group.acknowledge(stream, ids);
-            work::check(0)
+            work::check_limits(0)
         })
     }
 }

@@ -6,28 +6,28 @@ use sunstar_store::collection::{EntryFields, EntryFinder, StreamEntry};
 use crate::calls::Outcome;
 use crate::calls::reply::Reply;
 
-pub(super) fn id(id: StreamId, reply: &mut Reply) {
+pub(super) fn write_id(id: StreamId, reply: &mut Reply) {
     reply.bulk(id.write_text(&mut [0; StreamId::TEXT_MAX]));
 }
 
 pub(super) fn entry(entry: StreamEntry<'_>, reply: &mut Reply) -> Outcome {
     reply.array(2);
-    id(entry.id, reply);
-    fields(Some(entry.fields), reply)
+    write_id(entry.id, reply);
+    write_fields(Some(entry.fields), reply)
 }
 
 /// Writes the entry of a pending ID, with null fields if the entry was deleted.
-pub(super) fn pending_entry(
+pub(super) fn write_pending_entry(
     entries: &mut EntryFinder<'_>,
     pending: StreamId,
     reply: &mut Reply,
 ) -> Outcome {
     reply.array(2);
-    id(pending, reply);
-    fields(entries.fields(pending), reply)
+    write_id(pending, reply);
+    write_fields(entries.fields(pending), reply)
 }
 
-pub(super) fn fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outcome {
+pub(super) fn write_fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outcome {
     let Some(fields) = fields else {
         reply.null_array();
         return reply.check_size();
@@ -46,6 +46,6 @@ pub(super) fn fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outc
 }
 
 /// Writes an unsigned count or time as a signed integer, as Redis does.
-pub(super) fn number(number: u64, reply: &mut Reply) {
+pub(super) fn write_number(number: u64, reply: &mut Reply) {
     reply.integer(number.cast_signed());
 }

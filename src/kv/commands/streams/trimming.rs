@@ -23,20 +23,19 @@ const BLOCK_ENTRIES: usize = 100;
 const BLOCK_BYTES: usize = 4_096;
 const DEFAULT_LIMIT: usize = 100 * BLOCK_ENTRIES;
 
-/// The bytes that a node of Redis takes besides names and values, and those of each entry in it.
+/// The overhead in bytes of a Redis stream node, and of each entry in it, excluding field names and values.
 const NODE_OVERHEAD: usize = 15;
 const ENTRY_OVERHEAD: usize = 8;
 
 /// The number of IDs removed from the groups' pending lists per batch.
-const BATCH: usize = 4_096;
+const IDS_PER_BATCH: usize = 4_096;
 
-/// Handles `XTRIM`.
-pub(super) fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn xtrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let rules = space.rules();
-    let (options, _) = AddTrimOptions::read(args, rules)?;
-    let count = space.edit(args[1], Stream, |stream| {
+    let (options, _) = AddTrimOptions::parse(args, rules)?;
+    let count = space.modify(args[1], Stream, |stream| {
         if rules.trims_like_redis() {
-            return apply(stream, &options, rules);
+            return trim_stream(stream, &options, rules);
         }
         let excess = checked_legacy_trim_range(stream, &options)?;
         stream.remove_range(excess.clone());
@@ -50,7 +49,7 @@ pub(super) fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 /// Trims a stream, and returns how many entries it has removed.
-pub(super) fn apply(
+pub(super) fn trim_stream(
     stream: &mut Collection<'_>,
     options: &AddTrimOptions,
     rules: Rules,
@@ -62,11 +61,11 @@ pub(super) fn apply(
         return Ok(0);
     }
     let (header, policy) = (stream.header(), options.policy.unwrap_or_default());
-    let in_blocks = |count| whole_blocks(stream, &all, header.removed, count);
+    let in_blocks = |count| round_down(stream, &all, header.removed, count);
     let mut count = match policy {
         _ if !options.is_approximate => excess,
         DeletePolicy::KeepReferences => in_blocks(excess.min(limit)),
-        // Under the other policies Redis removes single entries, and rounds only `LIMIT` to whole nodes.
+        // Under `DELREF` and `ACKED`, Redis removes single entries, and rounds only `LIMIT` to whole nodes.
         _ => excess.min(in_blocks(limit.min(excess + BLOCK_ENTRIES))),
     };
     let references = GroupReferences::for_policy(stream, policy);
@@ -78,10 +77,12 @@ pub(super) fn apply(
     } else {
         let ranks = all.start..all.start + count;
         work::check_trim(stream, count)?;
-        for start in
-            ranks.clone().step_by(BATCH).filter(|_| policy == DeletePolicy::DeleteReferences)
+        for start in ranks
+            .clone()
+            .step_by(IDS_PER_BATCH)
+            .filter(|_| policy == DeletePolicy::DeleteReferences)
         {
-            let ids: Vec<_> = stream.ids_in(start..ranks.end, false).take(BATCH).collect();
+            let ids: Vec<_> = stream.ids_in(start..ranks.end, false).take(IDS_PER_BATCH).collect();
             references.remove_pending(stream, &ids)?;
         }
         stream.remove_entries(ranks, rules);
@@ -135,7 +136,7 @@ fn trim_limit(options: &AddTrimOptions) -> usize {
 }
 
 /// Rounds `count` down to a block boundary. `removed`: the number of entries removed from the stream earlier.
-fn whole_blocks(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count: usize) -> usize {
+fn round_down(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count: usize) -> usize {
     if count >= all.len() {
         return all.len();
     }

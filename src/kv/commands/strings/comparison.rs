@@ -3,7 +3,7 @@
 use std::hash::Hasher as _;
 
 use sunstar_meter as meter;
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 use twox_hash::XxHash3_64;
 
 use crate::calls::failure::{Failure, static_error, wrong_arity};
@@ -38,7 +38,7 @@ impl Comparison {
 
     /// Returns whether the comparison is true. A missing value equals nothing. As in Redis, only a digest's length is
     /// checked, and only if there is a value.
-    pub(super) fn holds(self, value: Option<Text<'_>>, operand: &[u8]) -> Result<bool, Failure> {
+    pub(super) fn holds(self, value: Option<StrRef<'_>>, operand: &[u8]) -> Result<bool, Failure> {
         let is_equal = match value {
             None => false,
             Some(value) if !self.by_digest => value.equals(operand),
@@ -83,11 +83,11 @@ pub(super) fn delifeq(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 }
 
 /// XXH3 of 64 bits without a seed, which clients can compute too.
-fn digest_of(value: Text<'_>) -> Result<String, Failure> {
+fn digest_of(value: StrRef<'_>) -> Result<String, Failure> {
     let mut hasher = XxHash3_64::new();
     for block in value.blocks(0..value.len()) {
         meter::charge(block.len() as u64 / BYTES_PER_INSTRUCTION);
-        work::check(0)?;
+        work::check_limits(0)?;
         hasher.write(block);
     }
     Ok(format!("{:0DIGEST_DIGITS$x}", hasher.finish()))

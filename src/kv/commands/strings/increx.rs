@@ -3,9 +3,9 @@
 use std::mem;
 use std::ops::RangeInclusive;
 
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 
-use super::storing::store;
+use super::storing::store_string;
 use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
@@ -28,7 +28,7 @@ struct Options<'a> {
     increment: Option<(NumberKind, i128)>,
     lower_bound: Option<&'a [u8]>,
     upper_bound: Option<&'a [u8]>,
-    /// `SATURATE`: a sum beyond a bound becomes that bound. Otherwise it changes nothing.
+    /// `SATURATE`: clamps an out-of-bounds result to the bound, instead of leaving the counter unchanged.
     saturates: bool,
     expiry_option: Option<(TtlForm, &'a [u8])>,
     persists: bool,
@@ -42,14 +42,14 @@ pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let bounds = options.bounds(kind)?;
     let expiry = options.expiry(space, key)?;
     // A long string cannot be a number, so it is replaced by an empty one, which fails to parse.
-    let held = space.value(key)?.map_or(Some(&b"0"[..]), Text::short).unwrap_or_default();
+    let held = space.value(key)?.map_or(Some(&b"0"[..]), StrRef::as_short).unwrap_or_default();
     let held = require_finite(kind.parse(held, "value")?, "value")?;
     let sum = held.saturating_add(increment).clamp(1 - INFINITY, INFINITY - 1);
     let is_applied = options.saturates || bounds.contains(&sum);
     let result = if is_applied { sum.clamp(*bounds.start(), *bounds.end()) } else { held };
     let texts = [kind.text(result)?, kind.text(result.saturating_sub(held))?];
     if is_applied {
-        store(space, key, texts[0].as_bytes(), expiry, !options.persists);
+        store_string(space, key, texts[0].as_bytes(), expiry, !options.persists);
     }
     reply.array(texts.len());
     for text in texts {
@@ -121,7 +121,7 @@ impl NumberKind {
     /// Parses a number of this kind. `role`: what an error calls the number.
     fn parse(self, text: &[u8], role: &str) -> Result<i128, Failure> {
         let (number, expected) = match self {
-            Self::Integer => (number::integer(text).map(i128::from), "an integer or out of range"),
+            Self::Integer => (number::to_i64(text).map(i128::from), "an integer or out of range"),
             Self::Decimal if number::is_infinite(text) => {
                 return Ok(if text[0] == b'-' { -INFINITY } else { INFINITY });
             }

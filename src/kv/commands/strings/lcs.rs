@@ -1,6 +1,6 @@
 //! The longest common subsequence of two values: `LCS`.
 
-use crate::calls::arguments::integer;
+use crate::calls::arguments::parse_int;
 use crate::calls::failure::{Failure, SYNTAX, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -12,7 +12,7 @@ const TABLE_CELLS_MAX: usize = 4 << 20;
 #[derive(Clone, Copy, Debug, Default)]
 struct Options {
     length_only: bool,
-    ranges: bool,
+    wants_ranges: bool,
     match_len_min: usize,
     with_lengths: bool,
 }
@@ -23,16 +23,16 @@ impl Options {
         while let Some(word) = words.next() {
             match &word.to_ascii_uppercase()[..] {
                 b"LEN" => options.length_only = true,
-                b"IDX" => options.ranges = true,
+                b"IDX" => options.wants_ranges = true,
                 b"WITHMATCHLEN" => options.with_lengths = true,
                 b"MINMATCHLEN" => {
-                    let number = integer(words.next().ok_or(SYNTAX)?)?;
+                    let number = parse_int(words.next().ok_or(SYNTAX)?)?;
                     options.match_len_min = usize::try_from(number).unwrap_or(0);
                 }
                 _ => return Err(SYNTAX),
             }
         }
-        if options.length_only && options.ranges {
+        if options.length_only && options.wants_ranges {
             let text = "ERR If you want both the length and indexes, please just use IDX.";
             return Err(static_error(text));
         }
@@ -43,7 +43,7 @@ impl Options {
 /// A run of bytes that both values have: where it begins in each, and how long it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Match {
-    start_a: usize,
+    start_in_first: usize,
     start_in_second: usize,
     length: usize,
 }
@@ -69,9 +69,10 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     }
     // The matches are ordered from the last to the first.
     let matches = lengths.matches(first, second);
-    if !options.ranges {
+    if !options.wants_ranges {
         let runs = matches.iter().rev();
-        let common: Vec<&[u8]> = runs.map(|run| &first[run.start_a..][..run.length]).collect();
+        let common: Vec<&[u8]> =
+            runs.map(|run| &first[run.start_in_first..][..run.length]).collect();
         reply.bulk(&common.concat());
         return Ok(());
     }
@@ -81,7 +82,7 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     reply.array(long().count());
     for run in long() {
         reply.array(if options.with_lengths { 3 } else { 2 });
-        for start in [run.start_a, run.start_in_second] {
+        for start in [run.start_in_first, run.start_in_second] {
             reply.array(2);
             reply.count(start);
             reply.count(start + run.length - 1);
@@ -131,10 +132,11 @@ impl LcsTable {
             if first[i - 1] == second[j - 1] {
                 (i, j) = (i - 1, j - 1);
                 match matches.last_mut() {
-                    Some(run) if (run.start_a, run.start_in_second) == (i + 1, j + 1) => {
-                        *run = Match { start_a: i, start_in_second: j, length: run.length + 1 };
+                    Some(run) if (run.start_in_first, run.start_in_second) == (i + 1, j + 1) => {
+                        *run =
+                            Match { start_in_first: i, start_in_second: j, length: run.length + 1 };
                     }
-                    _ => matches.push(Match { start_a: i, start_in_second: j, length: 1 }),
+                    _ => matches.push(Match { start_in_first: i, start_in_second: j, length: 1 }),
                 }
             } else if self.at(i - 1, j) > self.at(i, j - 1) {
                 i -= 1;

@@ -11,10 +11,10 @@ mod storing;
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::StringCommand;
 use sunstar_store::slots::BATCH;
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 
 use self::options::{Options, SetCondition};
-use self::storing::store;
+use self::storing::store_string;
 use super::keys::lifetimes::{TtlForm, parse_expiry};
 use crate::calls::failure::{NOT_AN_INTEGER, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
@@ -40,7 +40,7 @@ pub(super) const fn handler(id: StringCommand) -> Handler {
         StringCommand::INCREX => increx::increx,
         StringCommand::LCS => lcs::lcs,
         StringCommand::MGET => mget,
-        StringCommand::MSET | StringCommand::MSETEX | StringCommand::MSETNX => several::set,
+        StringCommand::MSET | StringCommand::MSETEX | StringCommand::MSETNX => several::mset,
         StringCommand::PSETEX | StringCommand::SETEX => setex,
         StringCommand::SET => set,
         StringCommand::SETNX => setnx,
@@ -56,7 +56,7 @@ fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
 
 fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, value) = (args[1], args[2]);
-    let options = Options::read(space, args, 3)?;
+    let options = Options::parse(space, args, 3)?;
     let expiry = options.expiry(space, b"set")?;
     space.check_length(value.len())?;
     let refused = match options.condition {
@@ -67,7 +67,7 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
             !how.holds(space.value(key)?, options.comparison_operand)?
         }
     };
-    if options.get {
+    if options.returns_old_value {
         reply.maybe_text(space.look_up_value(key)?);
     } else if refused {
         reply.null();
@@ -75,7 +75,7 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
         reply.ok();
     }
     if !refused {
-        store(space, key, value, expiry, options.keep_ttl);
+        store_string(space, key, value, expiry, options.keep_ttl);
     }
     Ok(())
 }
@@ -93,7 +93,7 @@ fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 fn setex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let expiry = parse_expiry(space, TtlForm::for_command(args.id()), args[2], args[0])?;
     space.check_length(args[3].len())?;
-    store(space, args[1], args[3], Some(expiry), false);
+    store_string(space, args[1], args[3], Some(expiry), false);
     reply.ok();
     Ok(())
 }
@@ -112,7 +112,7 @@ fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let options = Options::read(space, args, 2)?;
+    let options = Options::parse(space, args, 2)?;
     if space.uses_redis_reply_fixes() && space.value(args[1])?.is_none() {
         // An absent key gives null, even if the expiry is invalid.
         reply.maybe_text(space.look_up_value(args[1])?);
@@ -159,21 +159,21 @@ fn append(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn strlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.look_up_value(args[1])?.map_or(0, Text::len));
+    reply.count(space.look_up_value(args[1])?.map_or(0, StrRef::len));
     Ok(())
 }
 
 fn getrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let start = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
-    let end = number::integer(args[3]).ok_or(NOT_AN_INTEGER)?;
+    let start = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let end = number::to_i64(args[3]).ok_or(NOT_AN_INTEGER)?;
     let value = space.look_up_value(args[1])?.unwrap_or_default();
     let range = range_of((start, end), value.len());
     reply.bulk_range(value, range.map_or(0..0, |(first, last)| first..last + 1));
     Ok(())
 }
 
-/// Returns the first and the last index among `length` that `start` and `end` mean, each counted from the end if it is
-/// negative; `None` if the range is empty.
+/// Resolves `start` and `end` to inclusive indexes into `length` items. Negative values count from the end. Returns
+/// `None` if the range is empty.
 pub(super) fn range_of((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
     if start < 0 && end < 0 && start > end { None } else { clamped_range((start, end), length) }
 }
@@ -188,7 +188,7 @@ pub(super) fn clamped_range((start, end): (i64, i64), length: usize) -> Option<(
 }
 
 fn setrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let offset = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let offset = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
     let offset = usize::try_from(offset).map_err(|_| static_error("ERR offset is out of range"))?;
     space.value(args[1])?;
     if !args[3].is_empty() {

@@ -1,7 +1,7 @@
 //! The increment and decrement commands on numeric strings.
 
 use sunstar_commands::Id;
-use sunstar_store::string::Text;
+use sunstar_store::string::StrRef;
 
 use crate::calls::failure::{NOT_A_FLOAT, NOT_AN_INTEGER, static_error};
 use crate::calls::keyspace::Keyspace;
@@ -11,13 +11,13 @@ use crate::calls::{Args, Outcome};
 
 /// Handles `INCR`, `DECR`, `INCRBY` and `DECRBY`.
 pub(super) fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let by = args.get(2).map_or(Some(1), |by| number::integer(by)).ok_or(NOT_AN_INTEGER)?;
+    let by = args.get(2).map_or(Some(1), |by| number::to_i64(by)).ok_or(NOT_AN_INTEGER)?;
     let by = if matches!(args.id(), Id::DECR | Id::DECRBY) {
         by.checked_neg().ok_or(static_error("ERR decrement would overflow"))?
     } else {
         by
     };
-    let held = space.value(args[1])?.map_or(Some(0), |text| number::integer(text.short()?));
+    let held = space.value(args[1])?.map_or(Some(0), |text| number::to_i64(text.as_short()?));
     let held = held.ok_or(NOT_AN_INTEGER)?;
     let overflow = static_error("ERR increment or decrement would overflow");
     let sum = held.checked_add(by).ok_or(overflow)?;
@@ -26,7 +26,7 @@ pub(super) fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     Ok(())
 }
 
-/// Handles `INCRBYFLOAT`: see [`Decimal`].
+/// Handles `INCRBYFLOAT`, using fixed-point [`Decimal`] arithmetic.
 pub(super) fn increment_decimal(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
@@ -37,7 +37,7 @@ pub(super) fn increment_decimal(
         None if !(space.uses_redis_reply_fixes() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
         number => Ok(number),
     };
-    let held = space.value(args[1])?.map_or(Some(&b"0"[..]), Text::short);
+    let held = space.value(args[1])?.map_or(Some(&b"0"[..]), StrRef::as_short);
     let held = read(held.ok_or(NOT_A_FLOAT)?)?;
     let by = read(args[2])?;
     let sum = held.zip(by).and_then(|(held, by)| held.plus(by));

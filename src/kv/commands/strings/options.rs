@@ -14,14 +14,13 @@ pub(super) struct Options<'a> {
     pub(super) condition: Option<SetCondition>,
     /// The value or digest for a [`SetCondition::Compares`].
     pub(super) comparison_operand: &'a [u8],
-    pub(super) get: bool,
+    pub(super) returns_old_value: bool,
     pub(super) keep_ttl: bool,
     pub(super) persist: bool,
     /// The expiry option's format, and its two arguments (such as `EX` and `10`).
     pub(super) expiry: Option<(TtlForm, [&'a [u8]; 2])>,
 }
 
-/// The condition under which a key is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SetCondition {
     Absent,
@@ -31,7 +30,7 @@ pub(super) enum SetCondition {
 
 impl<'a> Options<'a> {
     /// Parses the options from argument `first` on. If an option is repeated, the last value wins.
-    pub(super) fn read(
+    pub(super) fn parse(
         space: &Keyspace<'_>,
         args: Args<'a>,
         first: usize,
@@ -42,7 +41,7 @@ impl<'a> Options<'a> {
             match &*Keyword::new(word) {
                 b"NX" if stores => options.set_condition(SetCondition::Absent)?,
                 b"XX" if stores => options.set_condition(SetCondition::Present)?,
-                b"GET" if is_set => options.get = true,
+                b"GET" if is_set => options.returns_old_value = true,
                 b"KEEPTTL" if stores && options.expiry.is_none() => options.keep_ttl = true,
                 b"PERSIST" if !stores && options.expiry.is_none() => options.persist = true,
                 name if let Some(until) = TtlForm::from_option(name) => {

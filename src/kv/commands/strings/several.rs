@@ -4,8 +4,8 @@ use sunstar_commands::Id;
 use sunstar_store::slots::BATCH;
 
 use super::options::{Options, SetCondition};
-use super::storing::store;
-use crate::calls::arguments::magnitude;
+use super::storing::store_string;
+use crate::calls::arguments::abs_usize;
 use crate::calls::failure::{Failure, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -23,7 +23,7 @@ pub(crate) struct MsetArgs<'a> {
     expiry: Option<u64>,
 }
 
-pub(super) fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let all = MsetArgs::parse(space, args)?;
     all.pairs.iter().try_for_each(|[_, value]| space.check_length(value.len()))?;
     let holds = |wanted| all.pairs.iter().all(|[key, _]| space.contains(key) == wanted);
@@ -37,7 +37,7 @@ pub(super) fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         let expiry = all.expiry.map(|it| {
             it.saturating_add_signed(space.set_slot(key).now() - first_now).min(EXPIRY_MS_MAX)
         });
-        store(space, key, value, expiry, all.options.keep_ttl);
+        store_string(space, key, value, expiry, all.options.keep_ttl);
     }
     all.write_reply(is_allowed, reply);
     Ok(())
@@ -47,11 +47,11 @@ impl<'a> MsetArgs<'a> {
     pub(crate) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
         let id = args.id();
         let (pairs, options) = if id == Id::MSETEX {
-            let count = number::integer(args[1]).filter(|it| (1..=i32::MAX.into()).contains(it));
-            let count = magnitude(count.ok_or(static_error("ERR invalid numkeys value"))?);
+            let count = number::to_i64(args[1]).filter(|it| (1..=i32::MAX.into()).contains(it));
+            let count = abs_usize(count.ok_or(static_error("ERR invalid numkeys value"))?);
             let pairs = args.all[2..].as_chunks().0.get(..count);
             let pairs = pairs.ok_or(static_error("ERR wrong number of key-value pairs"))?;
-            (pairs, Options::read(space, args, 2 + 2 * count)?)
+            (pairs, Options::parse(space, args, 2 + 2 * count)?)
         } else {
             let (pairs, []) = args.all[1..].as_chunks() else { return Err(wrong_arity(args[0])) };
             let condition = (id == Id::MSETNX).then_some(SetCondition::Absent);

@@ -4,7 +4,7 @@ use crate::calls::keyspace::Keyspace;
 
 /// Sets a key with `expiry`, or removes it if that has passed. Without `expiry`, the old TTL is kept only if `keeps`.
 #[inline]
-pub(super) fn store(
+pub(super) fn store_string(
     space: &mut Keyspace<'_>,
     key: &[u8],
     value: &[u8],

@@ -80,7 +80,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
         assert_eq!(taker.version(), ClusterVersion::SIXTH, "it has taken packed entries");
         let (export, mut target, mut sum) =
             (backup.export_for_restore(1, None), Host::new(), 0_u64);
-        for piece in collect_chunks(export.contents(Index::ZERO)) {
+        for piece in collect_chunks(export.all_chunks(Index::ZERO)) {
             sum = sum.wrapping_add(PieceSummary::parse(&piece).unwrap().put_hash);
             assert!(
                 target.call(&[&b"LOADSLOT"[..], b"0", &piece]).starts_with("*3"),
@@ -166,11 +166,11 @@ fn large_collection_is_freed_incrementally_by_its_last_owner() {
         fill(&mut host, "RPUSH {t}a", 0..30_000);
         let snapshot = host.machine.snapshot();
         host.send(command);
-        assert!(!host.machine.reclaim(10), "{command}");
+        assert!(!host.machine.free_dropped_keys(10), "{command}");
         drop(snapshot);
         assert!(host.machine.unreclaimed_keys() > 0, "{command}");
         assert!(
-            (10..50).contains(&(0..99).take_while(|_| host.machine.reclaim(10)).count()),
+            (10..50).contains(&(0..99).take_while(|_| host.machine.free_dropped_keys(10)).count()),
             "{command}"
         );
     }
@@ -196,7 +196,8 @@ fn encoding_matches_the_schema_example() {
     }
     fill(&mut host, "RPUSH {t}q", 0..600);
     host.send("LTRIM {t}q 0 1");
-    let piece = collect_chunks(host.machine.export(slot()).unwrap().contents(Index::ZERO)).concat();
+    let piece =
+        collect_chunks(host.machine.export(slot()).unwrap().all_chunks(Index::ZERO)).concat();
     expect_test::expect_file!["../../../../schema/collections.hex"]
         .assert_eq(&hex_dump::of(&piece));
 }
@@ -210,7 +211,7 @@ fn importing_collections_without_streams_needs_only_version_3() {
     host.assert_replies("HSET {t}hash f v => :1\nZADD {t}sorted 1 m => :1");
     let mut taker = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
     let arrival = taker.begin_import(slot()).unwrap();
-    for piece in collect_chunks(host.machine.export(slot()).unwrap().contents(arrival)) {
+    for piece in collect_chunks(host.machine.export(slot()).unwrap().all_chunks(arrival)) {
         taker.import_chunk(&piece).unwrap();
     }
     assert_eq!(taker.version(), ClusterVersion::THIRD);

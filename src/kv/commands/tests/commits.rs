@@ -7,7 +7,7 @@ use super::*;
 use crate::Limits;
 
 /// More elements than a command could work on before cluster version 4.
-const MANY: usize = 510_000;
+const LARGE_COUNT: usize = 510_000;
 
 impl Host {
     /// Prepares `requests` in a range with only the slot of `o`, and commits under `limits`. Returns the answer to `RUN`.
@@ -28,12 +28,13 @@ impl Host {
 #[test]
 fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
     let (old, new) = (ClusterVersion::FOURTH, ClusterVersion::NEWEST);
-    for (version, is_local, left) in [(old, false, MANY), (new, false, 0), (new, true, 0)] {
+    for (version, is_local, left) in [(old, false, LARGE_COUNT), (new, false, 0), (new, true, 0)] {
         let mut host = Host::at_version(version);
         host.remote("SET o stays");
         host.remote("MOVE o 1");
-        for first in (0..MANY).step_by(MANY / 5) {
-            let pairs = (first..first + MANY / 5).flat_map(|it| [format!("{{o}}{it}"), "1".into()]);
+        for first in (0..LARGE_COUNT).step_by(LARGE_COUNT / 5) {
+            let pairs =
+                (first..first + LARGE_COUNT / 5).flat_map(|it| [format!("{{o}}{it}"), "1".into()]);
             let call = [call_of(["MSET"]), call_of(pairs)].concat();
             host.apply(Operation::Call { slot: other(), call: &call });
         }
@@ -52,7 +53,7 @@ fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
         } else {
             assert_eq!(host.commit_in_slot_range(&["KEYSPACE FLUSHDB"], Limits::STANDARD), "+OK");
         }
-        assert_eq!(host.machine.keys(), 1 + left as u64, "version {version}");
+        assert_eq!(host.machine.key_count(), 1 + left as u64, "version {version}");
     }
 }
 
@@ -60,9 +61,9 @@ fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
 fn large_committed_write_matches_its_prepared_reply() {
     let mut host = Host::new();
     host.remote("RPUSH o a b");
-    let sort = format!("SORT o BY nosort{} STORE {{o}}copy", " GET #".repeat(MANY / 2));
+    let sort = format!("SORT o BY nosort{} STORE {{o}}copy", " GET #".repeat(LARGE_COUNT / 2));
     assert_eq!(host.commit_in_slot_range(&[&sort, "DEL o"], Limits::STANDARD), "+OK");
-    assert_eq!(host.remote("LLEN {o}copy"), format!(":{MANY}"));
+    assert_eq!(host.remote("LLEN {o}copy"), format!(":{LARGE_COUNT}"));
 }
 
 #[test]

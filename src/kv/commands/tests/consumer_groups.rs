@@ -7,9 +7,9 @@ use super::*;
 use crate::Limits;
 
 const BLOCKING_READ: &str = "XREADGROUP GROUP g c BLOCK 0 STREAMS {t}s >";
-const FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
+const XINFO_FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
 
-/// Returns a stream with the IDs from 1 to `count`, and a group `g` that has read none.
+/// Returns a test host with a stream of the IDs 1 to `count`, and a consumer group `g` that has read nothing.
 fn host_with_stream(count: u32) -> Host {
     let mut host = Host::new();
     host.send("XGROUP CREATE {t}s g 0 MKSTREAM");
@@ -61,7 +61,7 @@ fn an_entry_is_claimed_once_it_has_been_idle() {
 #[test]
 fn an_error_in_a_later_stream_or_id_changes_nothing() {
     let mut host = host_with_pending_entries();
-    let before = host.send(FULL);
+    let before = host.send(XINFO_FULL);
     for command in [
         "XREADGROUP GROUP g new STREAMS {t}s {t}none > >",
         "XREADGROUP GROUP g new STREAMS {t}s {t}s > $",
@@ -74,7 +74,7 @@ fn an_error_in_a_later_stream_or_id_changes_nothing() {
     ] {
         assert!(host.send(command).starts_with('-'), "{command}");
     }
-    assert_eq!([host.send(FULL), host.send("EXISTS {t}none")], [&before, ":0"]);
+    assert_eq!([host.send(XINFO_FULL), host.send("EXISTS {t}none")], [&before, ":0"]);
 }
 
 #[test]
@@ -87,13 +87,13 @@ fn a_command_that_runs_out_of_work_is_undone() {
         "XTRIM {t}s MAXLEN 1 DELREF",
     ] {
         let mut host = host_with_pending_entries();
-        let before = host.send(FULL);
+        let before = host.send(XINFO_FULL);
         let mut limits = (8..20).map(|power| Limits { work_max: 1 << power, ..Limits::STANDARD });
         let refusals = limits.position(|limits| {
             host.machine.set_limits(limits);
             let is_done = !host.send(command).starts_with("-ERR too much work");
             host.machine.set_limits(Limits::STANDARD);
-            assert_eq!(host.send(FULL) != before, is_done, "{command}");
+            assert_eq!(host.send(XINFO_FULL) != before, is_done, "{command}");
             host.check_invariants();
             is_done
         });
@@ -106,14 +106,14 @@ fn snapshots_payloads_and_copies_have_all_of_the_groups() {
     let mut host = host_with_pending_entries();
     for release in ["XLEN {t}s", "XNACK {t}s g FAIL IDS 2 30 20"] {
         host.send(release);
-        let (all, mut other) = (host.send(FULL), Host::new());
-        assert_eq!(host.restored().send(FULL), all);
+        let (all, mut other) = (host.send(XINFO_FULL), Host::new());
+        assert_eq!(host.restored().send(XINFO_FULL), all);
         assert_eq!(other.call(&[&b"RESTORE"[..], b"{t}s", b"0", &payload_of(&host)]), "+OK");
-        assert_eq!((other.send(FULL), payload_of(&other)), (all.clone(), payload_of(&host)));
+        assert_eq!((other.send(XINFO_FULL), payload_of(&other)), (all.clone(), payload_of(&host)));
         host.assert_replies(
             "COPY {t}s {t}copy => :1\nXGROUP DESTROY {t}s g => :1\nRENAME {t}copy {t}s => +OK",
         );
-        assert_eq!(host.send(FULL), all);
+        assert_eq!(host.send(XINFO_FULL), all);
     }
 }
 
@@ -187,7 +187,7 @@ fn version_4_rejects_consumer_group_commands() {
     let load = [&b"LOADSLOT"[..], b"0", &piece];
     assert!(host.call(&load).starts_with("-ERR bad piece: it has format 6"));
     newest.call(&load);
-    assert_eq!(newest.send(FULL), host_with_pending_entries().send(FULL));
+    assert_eq!(newest.send(XINFO_FULL), host_with_pending_entries().send(XINFO_FULL));
     let mut fifth = Host::at_version(ClusterVersion::FIFTH);
     fifth.assert_replies("XGROUP CREATE {t}s g 0 MKSTREAM => +OK");
     let piece = fifth.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap();

@@ -10,7 +10,7 @@ use crate::{CommitDecisions, SizeLimit, SlotContent};
 struct Coordinator {
     transaction: Transaction,
     call: Vec<u8>,
-    receipts: BTreeMap<Slot, Vec<u8>>,
+    prepared_replies: BTreeMap<Slot, Vec<u8>>,
 }
 
 pub(super) fn other() -> Slot {
@@ -47,12 +47,12 @@ impl Coordinator {
         };
         let mut call = call_of(["EXEC", "0"]);
         call.extend(call_of(commands.iter().map(|words| call_of(words.split(' ')))));
-        Self { transaction, call, receipts: BTreeMap::new() }
+        Self { transaction, call, prepared_replies: BTreeMap::new() }
     }
 
     fn send_try_commit(&self, host: &mut Host) -> Vec<u8> {
         let mut call = Step::Try.of(&self.transaction);
-        push_argument(&mut call, &call_of(self.receipts.values()));
+        push_argument(&mut call, &call_of(self.prepared_replies.values()));
         host.step(slot(), &[call, self.call.clone()].concat())
     }
 
@@ -65,7 +65,7 @@ impl Coordinator {
             last =
                 host.step(slot, &[Step::Hold.of(&self.transaction), call_of([requests])].concat());
             if let Some(Told::Receipt(receipt)) = Told::read(&last) {
-                self.receipts.insert(slot, receipt.to_vec());
+                self.prepared_replies.insert(slot, receipt.to_vec());
             }
         }
         last
@@ -112,7 +112,7 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
         (host.remote("GET o"), host.send("MGET {t}a {t}b")),
         ("$1 2".into(), "*2 $2 -1 _".into())
     );
-    assert_eq!((host.machine.open_txns().count(), host.machine.keys()), (0, 2));
+    assert_eq!((host.machine.open_txns().count(), host.machine.key_count()), (0, 2));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_transaction_that_was_aborted_never_commits() {
     host.session = host.machine.open_session(1).expect("there is room");
     host.sequence = 0;
     assert_eq!(leader.send_try_commit(&mut host), Told::Aborted.to_bytes());
-    assert_eq!(host.machine.keys(), 0);
+    assert_eq!(host.machine.key_count(), 0);
     let mut next = Coordinator::new(6, &["SET {t}a 1", "SET o 1"]);
     next.prepare(&mut host);
     assert_eq!(next.commit(&mut host), "*2 +OK +OK");
@@ -290,7 +290,7 @@ fn run_across_groups(home: &mut Host, away: &mut Host, command: &str) -> String 
             Some(Told::Needs(fence, needs)) => {
                 leader.transaction.fence = fence;
                 let hold = [Step::Hold.of(&leader.transaction), call_of([needs[0].1])].concat();
-                leader.receipts.insert(other(), away.step(other(), &hold)[1..].to_vec());
+                leader.prepared_replies.insert(other(), away.step(other(), &hold)[1..].to_vec());
             }
             Some(Told::Committed(_, reply)) => {
                 leader.send(away, Step::Run, other());

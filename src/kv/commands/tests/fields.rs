@@ -120,7 +120,7 @@ fn hash_is_deleted_when_its_last_field_expires() {
     let name = |event| if let Event::Key { name, .. } = event { name } else { "" };
     let names: Vec<_> = host.machine.take_events().into_iter().map(name).collect();
     assert_eq!(names, ["hexpired", "hdel", "del", "new", "hset", "hexpire", "hexpired", "del"]);
-    assert_eq!((host.machine.keys(), host.machine.take_expired_count()), (0, 0));
+    assert_eq!((host.machine.key_count(), host.machine.take_expired_count()), (0, 0));
 }
 
 #[test]

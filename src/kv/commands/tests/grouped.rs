@@ -1,6 +1,6 @@
 //! Tests transaction steps that cover several slots of a group, on one state machine. The slot of `o` stores the record.
 
-use sunstar_txn::dating::{Terms, Timing};
+use sunstar_txn::dating::{StepParams, Times};
 use sunstar_txn::traces::{self, Trace};
 use sunstar_txn::{Answer as Told, Keepers, Step, Transaction};
 
@@ -12,7 +12,7 @@ fn slot_of(key: &str) -> Slot {
     Slot::of_key(key.as_bytes())
 }
 
-fn transaction() -> Transaction {
+fn test_transaction() -> Transaction {
     Transaction { since: 5, nonce: 5, home: slot(), fence: 0, lease_ms: 100, joins: 0 }
 }
 
@@ -27,7 +27,7 @@ fn key_script(source: &str) -> Vec<u8> {
 impl Host {
     /// Prepares `requests` for the whole group. Returns their replies, or `None` if the group requires per-slot steps.
     fn prepare_group(&mut self, keeper: &str, requests: &[u8]) -> Option<Vec<u8>> {
-        let head = Step::Hold.grouped(&transaction(), &Terms::default());
+        let head = Step::Hold.grouped(&test_transaction(), &StepParams::default());
         match Told::read(&self.step(slot_of(keeper), &[head, call_of([requests])].concat())) {
             Some(Told::Receipt(receipt)) => Some(receipt.to_vec()),
             Some(Told::Foreign) => None,
@@ -41,7 +41,7 @@ impl Host {
         for (key, group) in [("o", 2), ("p", 2), ("q", 2), ("u", 1)] {
             keepers.add(slot_of(key), group);
         }
-        let head = Step::TryHolding.grouped(&transaction(), &Terms::default());
+        let head = Step::TryHolding.grouped(&test_transaction(), &StepParams::default());
         let rest = call_of([&call_of([receipt])[..], &keepers.to_bytes(), b"EXEC", b"0"]);
         let answer = self.step(slot(), &[head, rest, requests_of(commands)].concat());
         let Some(Told::Committed(slots, reply)) = Told::read(&answer) else { panic!("{answer:?}") };
@@ -49,7 +49,7 @@ impl Host {
     }
 
     fn send_step(&mut self, step: Step, key: &str) {
-        self.step(slot_of(key), &step.of(&transaction()));
+        self.step(slot_of(key), &step.of(&test_transaction()));
     }
 
     fn run_in_key_slot(&mut self, words: &str) -> String {
@@ -145,7 +145,7 @@ fn script_that_cannot_be_prepared_as_writes_has_no_effect() {
 #[test]
 fn a_group_of_version_5_refuses_grouped_steps() {
     let mut host = Host::at_version(ClusterVersion::FIFTH);
-    let head = Step::Hold.grouped(&transaction(), &Terms::default());
+    let head = Step::Hold.grouped(&test_transaction(), &StepParams::default());
     let answer = host.step(other(), &[head, call_of([requests_of(&["INCR o"])])].concat());
     assert!(answer.starts_with(b"-ERR") && !host.is_locked("o"), "{}", text(&answer));
 }
@@ -204,7 +204,7 @@ fn recovered_slot_copy_commits_only_its_own_writes() {
     let export = host.machine.export(other()).unwrap();
     host.send_step(Step::Run, "o");
     host.machine.discard_slot(other());
-    let mut pieces = export.contents(host.machine.begin_import(other()).unwrap());
+    let mut pieces = export.all_chunks(host.machine.begin_import(other()).unwrap());
     while let Some(piece) = pieces.next_piece(1_000) {
         host.machine.import_chunk(&piece).unwrap();
     }
@@ -230,13 +230,14 @@ fn a_pop_that_was_prepared_before_an_upgrade_takes_the_members_of_its_reply() {
 fn prepared_ttl_reply_is_invalid_if_the_ttl_was_set_later() {
     let lapses = |version, read| {
         let mut host = Host::at_version(version);
-        let terms = Terms { date: host.now_ms, ..Terms::default() };
+        let terms = StepParams { date: host.now_ms, ..StepParams::default() };
         host.now_ms += 5;
         for words in ["HSET o f v", "HPEXPIRE o 9000 FIELDS 1 f", "PEXPIRE o 9000"] {
             host.run_in_key_slot(words);
         }
-        let step = [Step::Hold.grouped(&transaction(), &terms), call_of([requests_of(&[read])])];
-        Timing::from_answer(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
+        let step =
+            [Step::Hold.grouped(&test_transaction(), &terms), call_of([requests_of(&[read])])];
+        Times::from_answer(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
     };
     for read in ["PTTL o", "HPTTL o FIELDS 1 f", "HTTL o FIELDS 1 f"] {
         assert!(

@@ -1,11 +1,11 @@
 //! Tests the lock table by sending calls directly to one state machine that has all slots.
 
-use sunstar_txn::locks::{ACQUIRED_PREFIX, FREE, OVERDUE_PREFIX, Verb, WAITING_PREFIX};
+use sunstar_txn::locks::{ACQUIRED_PREFIX, FREE, LockOp, OVERDUE_PREFIX, WAITING_PREFIX};
 use sunstar_txn::{Answer as Told, Step, Transaction};
 
 use super::cross::other;
 use super::*;
-use crate::{KeyLock, LockMode, Notice, lock_for_key};
+use crate::{KeyLock, LockMode, WaitNotice, lock_for_key};
 
 /// Builds the `LOCKS TAKE` call that locks `keys` for pipeline `nonce`.
 pub(super) fn lock_call(nonce: u64, keys: &[&str]) -> Vec<u8> {
@@ -15,10 +15,10 @@ pub(super) fn lock_call(nonce: u64, keys: &[&str]) -> Vec<u8> {
     let (mut locks, mut bytes) = (keys.iter().map(lock).collect(), Vec::new());
     KeyLock::normalize(&mut locks);
     KeyLock::write_list(&locks, &mut bytes);
-    Verb::Lock.call(&[&nonce.to_le_bytes(), &(u64::MAX - 1).to_le_bytes(), &bytes, &[]])
+    LockOp::Lock.encode(&[&nonce.to_le_bytes(), &(u64::MAX - 1).to_le_bytes(), &bytes, &[]])
 }
 
-fn transaction(since: u64) -> Transaction {
+fn test_transaction(since: u64) -> Transaction {
     Transaction { since, nonce: since, home: slot(), fence: 0, lease_ms: 2_000, joins: 0 }
 }
 
@@ -28,7 +28,7 @@ impl Host {
     fn prepare(&mut self, since: u64, words: &str) -> Result<(), bool> {
         let requests = call_of([call_of([call_of(words.split(' '))])]);
         match Told::read(
-            &self.step(other(), &[Step::Hold.of(&transaction(since)), requests].concat()),
+            &self.step(other(), &[Step::Hold.of(&test_transaction(since)), requests].concat()),
         ) {
             Some(Told::Receipt(_)) => Ok(()),
             Some(Told::Busy(must_yield)) => Err(must_yield),
@@ -38,7 +38,7 @@ impl Host {
 
     /// Commits a prepared transaction, and returns the tokens of the lock waiters that it woke.
     fn run_prepared(&mut self, since: u64) -> Vec<u64> {
-        self.step(other(), &Step::Run.of(&transaction(since)));
+        self.step(other(), &Step::Run.of(&test_transaction(since)));
         self.machine.take_wakeups().into_iter().filter(|it| it.1 == FREE).map(|it| it.0).collect()
     }
 
@@ -47,7 +47,10 @@ impl Host {
         let refusal =
             self.apply(Operation::Call { slot: other(), call: &call_of(words.split(' ')) });
         assert_eq!(refusal.status, Status::WrongSlot, "{words}");
-        self.step(other(), &Verb::Queue.call(&[&[7; 8], &refusal.reply.expect("what it wants")]))
+        self.step(
+            other(),
+            &LockOp::Enqueue.encode(&[&[7; 8], &refusal.reply.expect("what it wants")]),
+        )
     }
 
     fn try_lock(&mut self, nonce: u64, keys: &[&str]) -> bool {
@@ -88,7 +91,7 @@ fn readers_share_a_lock_until_expiry_and_other_keys_expire() {
     );
     host.now_ms += 300;
     host.remote("DEL {o}c");
-    assert_eq!((host.machine.keys(), host.machine.next_expiry()), (1, None));
+    assert_eq!((host.machine.key_count(), host.machine.next_expiry()), (1, None));
     assert!(host.machine.get(b"{o}a").is_err(), "the transactions have seen it");
 }
 
@@ -96,11 +99,11 @@ fn readers_share_a_lock_until_expiry_and_other_keys_expire() {
 fn release_wakes_a_queued_command_before_any_new_lock() {
     let mut host = Host::new();
     host.prepare(5, "INCR {o}a").unwrap();
-    let token = Notice::read(&host.queue_for_lock("DEL {o}a {o}b")).expect("it waits").token;
+    let token = WaitNotice::read(&host.queue_for_lock("DEL {o}a {o}b")).expect("it waits").token;
     assert_eq!((host.prepare(1, "INCR {o}b"), host.try_lock(9, &["{o}b"])), (Err(true), false));
     assert_eq!((host.run_prepared(5), host.prepare(1, "INCR {o}a")), (vec![token], Err(true)));
     assert_eq!(host.remote("DEL {o}a {o}b"), ":1");
-    host.step(other(), &Verb::LeaveQueue.call(&[&[7; 8]]));
+    host.step(other(), &LockOp::LeaveQueue.encode(&[&[7; 8]]));
     assert_eq!(host.prepare(1, "INCR {o}a"), Ok(()));
 }
 
@@ -136,7 +139,7 @@ fn overlapping_locks_do_not_starve_a_slot_migration() {
     host.try_lock(2, &["{a}2"]);
     host.step(other(), &Step::Release.of_claim(1));
     assert!(host.machine.freeze_slot(slot).is_ok());
-    assert_eq!(host.machine.tables().slot_sums(slot).1, 0);
+    assert_eq!(host.machine.tables().slot_totals(slot).1, 0);
 }
 
 #[test]
@@ -144,7 +147,7 @@ fn unused_reservation_passes_to_the_next_watcher() {
     let mut host = Host::new();
     for (id, since) in [(b"1", [1; 8]), (b"2", [2; 8])] {
         let answer =
-            host.step(other(), &Verb::Watch.call(&[id, &since, &[9; 8], b"BLPOP", b"o", b"0"]));
+            host.step(other(), &LockOp::Watch.encode(&[id, &since, &[9; 8], b"BLPOP", b"o", b"0"]));
         assert!(answer.starts_with(WAITING_PREFIX));
     }
     host.remote("RPUSH o x");
@@ -152,7 +155,7 @@ fn unused_reservation_passes_to_the_next_watcher() {
     for id in [b"1", b"2"] {
         woken.push(host.machine.take_wakeups());
         assert!(!host.is_served("o"));
-        host.step(other(), &Verb::Unwatch.call(&[id]));
+        host.step(other(), &LockOp::Unwatch.encode(&[id]));
     }
     assert!(woken.iter().all(|it| it.len() == 1) && woken[0] != woken[1], "{woken:?}");
     assert_eq!(host.remote("LLEN o"), ":1");
@@ -165,12 +168,12 @@ fn a_reader_that_leaves_wakes_no_other_again() {
     for id in ids {
         let read: [&[u8]; 6] = [b"XREAD", b"BLOCK", b"0", b"STREAMS", b"o", b"0"];
         let words = [&[&id[..], &[1; 8], &[9; 8]], &read[..]].concat();
-        assert!(host.step(other(), &Verb::Watch.call(&words)).starts_with(WAITING_PREFIX));
+        assert!(host.step(other(), &LockOp::Watch.encode(&words)).starts_with(WAITING_PREFIX));
     }
     host.remote("XADD o 1-1 f v");
     assert_eq!(host.machine.take_wakeups().len(), ids.len());
     for id in ids {
-        host.step(other(), &Verb::Unwatch.call(&[id]));
+        host.step(other(), &LockOp::Unwatch.encode(&[id]));
         assert_eq!(host.machine.take_wakeups(), []);
     }
     assert_eq!(host.remote("DEL o"), ":1");

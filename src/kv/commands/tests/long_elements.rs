@@ -35,7 +35,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
          XADD {t}x 1-1 f A => $3 1-1",
     );
     let earlier = source.export();
-    assert!(target.import_round(earlier.contents(arrival)) < 5 * VALUE_MAX + 10_000);
+    assert!(target.import_round(earlier.all_chunks(arrival)) < 5 * VALUE_MAX + 10_000);
     source.assert_long_replies(
         "LPUSH {t}l first => :4
          SREM {t}s A => :1
@@ -63,7 +63,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
 fn snapshot_keeps_a_partly_imported_long_element() {
     let (mut source, (mut target, arrival)) = (Host::new(), Host::with_import_started());
     source.assert_long_replies("RPUSH {t}l A => :1");
-    target.import_round(source.export().contents(arrival));
+    target.import_round(source.export().all_chunks(arrival));
     target.machine.force_serve_slot(slot());
     target.assert_long_replies("LPOP {t}l => $1048577 A\nEXISTS {t}l => :0");
 }

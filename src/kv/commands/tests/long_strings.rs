@@ -6,7 +6,6 @@ use sunstar_meter as meter;
 use super::*;
 use crate::{PieceSummary, SlotContent, SlotExport};
 
-/// The size of a slot transfer chunk in these tests.
 const CHUNK_BYTES: usize = 100_000;
 
 impl Host {
@@ -38,7 +37,6 @@ impl Host {
         bytes
     }
 
-    /// Another group, into which the slot was restored from a backup.
     pub(super) fn restored_from_backup(&self) -> Self {
         let (mut content, mut sum) = (SlotContent::new(slot()), 0_u64);
         let mut pieces = self.machine.backup_view().slot_chunks(slot(), None);
@@ -48,7 +46,7 @@ impl Host {
         }
         assert_eq!(sum, self.export().content_hash());
         let (mut other, export) = (Self::new(), content.export_for_restore(5, None));
-        let mut pieces = export.contents(Index::ZERO);
+        let mut pieces = export.all_chunks(Index::ZERO);
         while let Some(piece) = pieces.next_piece(CHUNK_BYTES) {
             let reply = other.call(&[&b"LOADSLOT"[..], b"0", &piece]);
             assert!(reply.starts_with("*3"), "{reply}");
@@ -59,8 +57,10 @@ impl Host {
     }
 
     fn value(&self, key: &str) -> Vec<u8> {
-        let entry =
-            self.machine.tables().live(slot(), sunstar_store::table::Name::of_key(key.as_bytes()));
+        let entry = self
+            .machine
+            .tables()
+            .live_entry(slot(), sunstar_store::table::Name::of_key(key.as_bytes()));
         entry.unwrap().text().unwrap().to_vec()
     }
 
@@ -160,7 +160,7 @@ fn migration_sends_a_long_string_once_despite_appends() {
     source.call(&["SET", "{t}log", &"x".repeat(3 << 20)]);
     source.call(&["SETBIT", &key, "99999999", "1"]);
     let mut earlier = source.export();
-    assert!(target.import_round(earlier.contents(arrival)) < (3 << 20) + 100_000);
+    assert!(target.import_round(earlier.all_chunks(arrival)) < (3 << 20) + 100_000);
     assert_eq!(target.machine.version(), ClusterVersion::FOURTH);
     for change in ["APPEND {t}log more", "SETRANGE {t}log 70000 y", "EXPIRE {t}log 50"] {
         source.send(change);
@@ -179,7 +179,7 @@ fn migration_sends_a_long_string_once_despite_appends() {
 fn a_group_of_version_3_loads_no_long_string() {
     let mut source = Host::new();
     source.send("SETBIT {t}a 99999999 1");
-    let piece = source.export().contents(Index::ZERO).next_piece(1).unwrap();
+    let piece = source.export().all_chunks(Index::ZERO).next_piece(1).unwrap();
     assert_eq!(
         Host::at_version(ClusterVersion::THIRD).call(&[&b"LOADSLOT"[..], b"0", &piece]),
         "-ERR bad piece: it has format 4; this version reads formats 2 and 3"

@@ -8,7 +8,7 @@ use crate::{Limits, SizeLimit};
 const MIB: usize = 1 << 20;
 
 /// Returns a host with a list of 6 MiB, and one of 200 short elements.
-fn list_host(version: ClusterVersion) -> Host {
+fn host_with_list(version: ClusterVersion) -> Host {
     let mut host = Host::at_version(version);
     host.machine.set_limits(Limits { journal_max: 1 << 20, ..Limits::STANDARD });
     for _ in 0..6 {
@@ -22,7 +22,7 @@ fn list_host(version: ClusterVersion) -> Host {
 
 impl Host {
     /// Applies a call with `free` MiB of free memory and chunked replies enabled, and returns its status.
-    pub(super) fn with_free(&mut self, free: u64, call: &[u8]) -> Status {
+    pub(super) fn with_memory(&mut self, free: u64, call: &[u8]) -> Status {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
         let bytes_max = self.machine.bytes() + (free << 20);
@@ -62,36 +62,40 @@ fn a_call_without_room_for_its_working_memory_is_refused() {
         wrap_try(call_of(["SORT", "{t}ids", "BY", &format!("{{t}}{}*", "k".repeat(50_000))])),
     ] {
         let (mut host, shown) =
-            (list_host(ClusterVersion::NEWEST), format!("{:.200}", text(&call)));
+            (host_with_list(ClusterVersion::NEWEST), format!("{:.200}", text(&call)));
         let before = host.machine.content_hash();
-        assert_eq!(host.with_free(8, &call), Status::MemoryFull, "{shown}");
+        assert_eq!(host.with_memory(8, &call), Status::MemoryFull, "{shown}");
         assert_eq!(host.machine.content_hash(), before);
         assert!(host.machine.take_needed_memory_bytes() > Some(host.machine.bytes() + (8 << 20)));
-        assert_eq!(host.with_free(100, &call), Status::Ok, "{shown}");
-        assert_eq!(list_host(ClusterVersion::FOURTH).with_free(8, &call), Status::Ok, "{shown}");
+        assert_eq!(host.with_memory(100, &call), Status::Ok, "{shown}");
+        assert_eq!(
+            host_with_list(ClusterVersion::FOURTH).with_memory(8, &call),
+            Status::Ok,
+            "{shown}"
+        );
     }
 }
 
 #[test]
 fn script_memory_for_replies_is_capped_by_free_memory() {
-    let mut host = list_host(ClusterVersion::NEWEST);
+    let mut host = host_with_list(ClusterVersion::NEWEST);
     host.send("SETRANGE {t}page 100000000 x");
     let hoard = script(
         "local t = {} for i = 1, 110 do t[i] = redis.call('getrange', '{t}page', i, 1e6) end",
     );
-    assert_eq!(host.with_free(0, &hoard), Status::MemoryFull);
-    assert_eq!(host.with_free(200, &hoard), Status::Ok);
+    assert_eq!(host.with_memory(0, &hoard), Status::MemoryFull);
+    assert_eq!(host.with_memory(200, &hoard), Status::Ok);
 }
 
 #[test]
 fn full_node_still_pops_large_values() {
-    let mut host = list_host(ClusterVersion::NEWEST);
-    assert_eq!(host.with_free(0, &call_of(["LPOP", "{t}list", "6"])), Status::Ok);
+    let mut host = host_with_list(ClusterVersion::NEWEST);
+    assert_eq!(host.with_memory(0, &call_of(["LPOP", "{t}list", "6"])), Status::Ok);
 }
 
 #[test]
 fn a_read_that_repeats_a_value_stops_at_the_share_of_its_group() {
-    let mut host = list_host(ClusterVersion::NEWEST);
+    let mut host = host_with_list(ClusterVersion::NEWEST);
     host.call(&["HSET", "{t}hash", "f", &"v".repeat(MIB)]);
     let call = call_of([&["HMGET", "{t}hash"], &["f"; 80][..]].concat());
     for (share, is_refused) in [(0, true), (100 << 20, false)] {

@@ -7,9 +7,8 @@ use super::*;
 use crate::Limits;
 
 const MIB: usize = 1 << 20;
-const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::FIFTH, ClusterVersion::NEWEST];
+const TESTED_VERSIONS: [ClusterVersion; 2] = [ClusterVersion::FIFTH, ClusterVersion::NEWEST];
 
-/// Returns the peak memory allocated by `work`, in MiB.
 fn peak_mib(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).bytes_max >> 20
 }
@@ -38,7 +37,7 @@ fn host_with_large_field(version: ClusterVersion) -> Host {
 fn a_repeated_field_replays_as_it_ran_at_version_5() {
     let (mut host, mut seen) = (host_with_large_field(ClusterVersion::FIFTH), Vec::new());
     let peak = peak_mib(|| {
-        let status = host.with_free(8, &call_of(exec([command(&hexpire(60))])));
+        let status = host.with_memory(8, &call_of(exec([command(&hexpire(60))])));
         seen.push(format!("{status:?} {:?}", host.machine.take_needed_memory_bytes()));
         for count in [300, 60] {
             let reply = host.send(&hexpire(count));
@@ -66,7 +65,7 @@ fn a_field_is_not_copied_once_the_work_is_used_up() {
 #[test]
 fn repeated_hash_field_is_charged_once() {
     let mut host = host_with_large_field(ClusterVersion::NEWEST);
-    assert_eq!(host.with_free(2, &call_of(exec([command(&hexpire(1_000))]))), Status::Ok);
+    assert_eq!(host.with_memory(2, &call_of(exec([command(&hexpire(1_000))]))), Status::Ok);
     let sign = host.send("VERSION {t}h");
     host.assert_replies("HEXPIRE {t}h 600 FIELDS 3 f none f => *3 :1 :-2 :1");
     assert_ne!(host.send("VERSION {t}h"), sign, "the same deadline is a write too");
@@ -106,7 +105,7 @@ fn rollback_restores_repeatedly_overwritten_items() {
 
 #[test]
 fn a_repeated_stream_does_not_repeat_the_name_of_its_group() {
-    for version in VERSIONS {
+    for version in TESTED_VERSIONS {
         let (mut host, group) = (Host::at_version(version), "g".repeat(60_000));
         host.send("XADD {t}s 1 a b");
         host.send(&format!("XGROUP CREATE {{t}}s {group} 0"));
@@ -120,7 +119,7 @@ fn a_repeated_stream_does_not_repeat_the_name_of_its_group() {
 
 #[test]
 fn a_repeated_set_of_integers_is_unpacked_once() {
-    for version in VERSIONS {
+    for version in TESTED_VERSIONS {
         let mut host = Host::at_version(version);
         let members: Vec<_> = (0..500).map(|it| (i64::MAX - it).to_string()).collect();
         host.send(&format!("SADD {{t}}s {}", members.join(" ")));

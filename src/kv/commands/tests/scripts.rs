@@ -109,8 +109,10 @@ fn callable_commands_match_the_command_table() {
         let arguments = ",'1'".repeat(row.arity.unsigned_abs() as usize - 1);
         let reply = run(&mut host, b"", &format!("return redis.pcall('{}'{arguments})", row.name));
         let found = (reply.contains("Unknown Redis command"), reply.contains("not allowed from"));
-        let said =
-            (row.in_scripts == ScriptMode::Unknown, row.in_scripts == ScriptMode::NotAllowed);
+        let said = (
+            row.in_scripts == ScriptMode::UnknownCommand,
+            row.in_scripts == ScriptMode::NotAllowed,
+        );
         assert_eq!(found, said, "{row:?}: {reply}");
     }
 }

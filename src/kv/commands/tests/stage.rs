@@ -8,7 +8,7 @@ use sunstar_commands::grants::Grants;
 use super::*;
 use crate::SizeLimit;
 
-const OWNER: Owner = [5; 8];
+const STAGING_OWNER: Owner = [5; 8];
 
 fn random_bytes(length: usize) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(length as u64);
@@ -31,7 +31,7 @@ impl Host {
         let (sequence, operation) =
             (Sequence(self.sequence), Operation::Call { slot: slot(), call });
         let mut batch = self.machine.begin_batch(self.session, sequence).unwrap();
-        batch.set_staging_owner(Some(OWNER));
+        batch.set_staging_owner(Some(STAGING_OWNER));
         let answer =
             batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
         answer.reply.map(|reply| reply.to_vec()).ok_or(answer.status)
@@ -42,7 +42,7 @@ impl Host {
     }
 
     fn read_chunked(&self, call: &[u8]) -> Vec<u8> {
-        self.machine.call_with_owner(Some(OWNER), slot(), call).unwrap().1
+        self.machine.call_with_owner(Some(STAGING_OWNER), slot(), call).unwrap().1
     }
 
     fn stage(&mut self, body: &[u8]) -> Token {
@@ -83,7 +83,7 @@ impl Host {
 fn a_staged_call_runs_once_also_after_a_restart() {
     let (mut host, value) = (Host::new(), random_bytes(2 * VALUE_MAX));
     let token = host.stage(&call_of([&b"APPEND"[..], b"{t}k", &value]));
-    assert_eq!((host.send("EXISTS {t}k"), host.machine.keys()), (":0".to_owned(), 0));
+    assert_eq!((host.send("EXISTS {t}k"), host.machine.key_count()), (":0".to_owned(), 0));
     host.restart();
     let run = Stage::Run(&token, Envelope::default()).to_call();
     assert_eq!(host.chunked(&run), format!(":{}\r\n", value.len()).into_bytes());
@@ -131,14 +131,14 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
 #[test]
 fn abandoned_chunks_expire_and_do_not_count_as_keys() {
     let mut host = Host::new();
-    let before = host.machine.tables().bytes();
+    let before = host.machine.tables().memory();
     let token = host.stage(&random_bytes(2 * VALUE_MAX));
     host.send("FLUSHSLOT");
-    assert!(host.machine.tables().bytes() > 2 * VALUE_MAX as u64);
-    assert_eq!((host.machine.keys(), host.machine.records()), (0, 0));
+    assert!(host.machine.tables().memory() > 2 * VALUE_MAX as u64);
+    assert_eq!((host.machine.key_count(), host.machine.once_count()), (0, 0));
     host.now_ms += 61_000;
     assert_eq!(host.chunked(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
-    assert_eq!(host.machine.tables().bytes(), before);
+    assert_eq!(host.machine.tables().memory(), before);
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn operations_happen_all_or_not_at_all() {
     assert!(
         host.chunked(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")])).starts_with(b"-CROSSSLOT")
     );
-    assert_eq!(host.machine.keys(), 0);
+    assert_eq!(host.machine.key_count(), 0);
     let done = host.chunked(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
     assert_eq!((done.len(), done[20], host.send("STRLEN {t}a")), (28, 2, ":2".to_owned()));
 }
@@ -241,9 +241,9 @@ fn staged_call_is_checked_against_its_permissions() {
     ] {
         assert!(host.run_staged(&call, &grants).starts_with(b"-NOPERM"), "{}", call.escape_ascii());
     }
-    assert_eq!(host.machine.keys(), 0);
+    assert_eq!(host.machine.key_count(), 0);
     host.run_staged(&exec([set("{t}own"), set("{t}own2")]), &grants);
-    assert_eq!(host.machine.keys(), 2);
+    assert_eq!(host.machine.key_count(), 2);
 }
 
 /// Nested staged calls would let a client overflow every replica's stack.

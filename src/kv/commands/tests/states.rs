@@ -24,7 +24,7 @@ use sunstar_commands::{Categories, Command, CommandTip, Flags, Id};
 use sunstar_generator::{self as generator, KEYS_MAX, Sample};
 
 use self::gateway::{Form, Request, Route};
-use self::groups::{Groups, KEY_BLOCKERS, Obstacle, Setup, Shortage, ValuesByKey};
+use self::groups::{AccessFault, Groups, KEY_ACCESS_FAULTS, Resource, Setup, ValuesByKey};
 
 /// The number of random attempts within which valid arguments must be found for each command.
 const SAMPLE_ATTEMPTS_MAX: usize = 200;
@@ -57,16 +57,16 @@ fn commands_under_once_handle_every_key_state() {
 #[test]
 fn per_group_transactions_match_a_single_group() {
     let compare = |request: &Request, random: &mut Rng| {
-        for (fills, _) in states_of(request, random)
+        for (fills, _) in key_states(request, random)
             .into_iter()
             .filter(|it| it.1.is_none())
             .chain([(ALL_POPULATED, None)])
         {
             let is_beside = random.u8(..3) == 0;
             let _named = PrintOnPanic((fills, is_beside));
-            let mut groups = request.prepare(Route::Direct, fills);
+            let mut groups = request.set_up_groups(Route::Direct, fills);
             groups.advance_clock();
-            let call = request.call(&groups, 0);
+            let call = request.encode_call(&groups, 0);
             let reply =
                 rehearsing::delegate(&mut groups, call, is_beside).expect("nothing is in its way");
             let seen = fills.map(|fill| if fill == Setup::Expired { Setup::Absent } else { fill });
@@ -79,10 +79,10 @@ fn per_group_transactions_match_a_single_group() {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Disturbance {
+enum InjectedFault {
     /// An obstacle, such as a lock or a migration, in the slot of the key with this index.
-    BlockedKey(usize, Obstacle),
-    LowLimit(Shortage),
+    BlockedKey(usize, AccessFault),
+    LowLimit(Resource),
 }
 
 /// A command's reply and resulting keys, without the parts that may legitimately vary.
@@ -92,7 +92,6 @@ struct Outcome {
     keys: ValuesByKey,
 }
 
-/// A guard that prints the test case if it is dropped during a panic.
 struct PrintOnPanic<T: Debug>(T);
 
 impl<T: Debug> Drop for PrintOnPanic<T> {
@@ -103,7 +102,7 @@ impl<T: Debug> Drop for PrintOnPanic<T> {
     }
 }
 
-fn seeds() -> Range<u64> {
+fn seeds_from_env() -> Range<u64> {
     let text = std::env::var("SUNSTAR_STATES").unwrap_or_else(|_| "0..1".to_owned());
     let bounds = text.split_once("..");
     let seeds = bounds.and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
@@ -116,10 +115,13 @@ fn for_each_command(form: Form, test: fn(&Request, &mut Rng), wanted: fn(&Comman
     let is_named = |row: &Command| {
         only.as_ref().is_none_or(|all| all.split(',').any(|name| row.is_named(name.as_bytes())))
     };
-    assert!(generator::commands().any(is_named), "SUNSTAR_STATES_ONLY names no command on keys");
-    for seed in seeds() {
-        for row in
-            generator::commands().filter(|row| wanted(row) && is_named(row) && form.supports(row))
+    assert!(
+        generator::group_commands().any(is_named),
+        "SUNSTAR_STATES_ONLY names no command on keys"
+    );
+    for seed in seeds_from_env() {
+        for row in generator::group_commands()
+            .filter(|row| wanted(row) && is_named(row) && form.supports(row))
         {
             let trial = || {
                 // The seed depends on the command's name, so adding a command does not change the other commands' cases.
@@ -145,11 +147,11 @@ fn check_all_commands(form: Form) {
 fn valid_sample(row: &'static Command, random: &mut Rng) -> Sample {
     let mut error = String::new();
     for _ in 0..SAMPLE_ATTEMPTS_MAX {
-        let sample = Sample::random(row, &groups::keys(), random);
+        let sample = Sample::random(row, &groups::key_names(), random);
         let _named = PrintOnPanic(sample.words.clone());
         let form = if Form::Plain.supports(row) { Form::Plain } else { Form::Script };
         let request = Request::new(sample, form, random);
-        let mut groups = request.prepare(Route::Direct, ALL_POPULATED);
+        let mut groups = request.set_up_groups(Route::Direct, ALL_POPULATED);
         let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
         // As in Redis without an LFU policy, `OBJECT FREQ` always fails.
         if !request.is_error(&reply) || row.id == Id::OBJECT_FREQ {
@@ -168,12 +170,12 @@ fn check_all_states(request: &Request, random: &mut Rng) {
         let expected = known.entry(seen).or_insert_with(|| run_without_fault(request, seen));
         assert_eq!(run_with_fault(request, route, fills, disturbance, expected), *expected);
     };
-    let (states, mut routes) = (states_of(request, random), request.routes());
+    let (states, mut routes) = (key_states(request, random), request.routes());
     if uses_keyspace(request.sample.command) {
         // Keyspace-wide commands are slow because they visit all slots, so test each key state by only one route.
         meet(Route::SlotRanges, ALL_POPULATED, None);
         for (fills, disturbance) in states {
-            let is_short = matches!(disturbance, Some(Disturbance::LowLimit(Shortage::Work(_))));
+            let is_short = matches!(disturbance, Some(InjectedFault::LowLimit(Resource::Work(_))));
             let route =
                 if is_short { Route::SlotRanges } else { routes[random.usize(..routes.len())] };
             meet(route, fills, disturbance);
@@ -191,7 +193,7 @@ fn check_all_states(request: &Request, random: &mut Rng) {
     }
 }
 
-fn states_of(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Disturbance>)> {
+fn key_states(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<InjectedFault>)> {
     const UNUSABLE_STATES: [Setup; 3] = [Setup::Absent, Setup::Expired, Setup::OtherType];
     let command = request.sample.command;
     // Keyspace-wide commands treat all keys the same, so varying one key is enough.
@@ -200,10 +202,11 @@ fn states_of(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Dist
     let with =
         |key, fill| std::array::from_fn(|at| if at == key { fill } else { Setup::Populated });
     let mut states = vec![([Setup::Absent; KEYS_MAX], None)];
-    let mut disturbances = Shortage::random_variants(random).map(Disturbance::LowLimit).to_vec();
+    let mut disturbances = Resource::random_variants(random).map(InjectedFault::LowLimit).to_vec();
     for key in keys.clone() {
         states.extend(UNUSABLE_STATES.map(|fill| (with(key, fill), None)));
-        disturbances.extend(KEY_BLOCKERS.map(|obstacle| Disturbance::BlockedKey(key, obstacle)));
+        disturbances
+            .extend(KEY_ACCESS_FAULTS.map(|obstacle| InjectedFault::BlockedKey(key, obstacle)));
     }
     for disturbance in disturbances {
         let fill = UNUSABLE_STATES.get(random.usize(..9)).copied().unwrap_or(Setup::Populated);
@@ -214,7 +217,7 @@ fn states_of(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Dist
         Id::DBSIZE => !fills.contains(&Setup::Expired),
         // As in Redis, an offset beyond the longest string is an ordinary error, which undoes nothing around it.
         Id::Bitmap(_) => {
-            !matches!(disturbance, Some(Disturbance::LowLimit(Shortage::StringBytes(_))))
+            !matches!(disturbance, Some(InjectedFault::LowLimit(Resource::StringBytes(_))))
         }
         _ => true,
     });
@@ -222,7 +225,7 @@ fn states_of(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Dist
 }
 
 fn run_without_fault(request: &Request, fills: KeyStates) -> Outcome {
-    let mut groups = request.prepare(Route::Direct, fills);
+    let mut groups = request.set_up_groups(Route::Direct, fills);
     let before = groups.named_keys();
     let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
     if request.is_error(&reply) || request.sample.command.is_read() {
@@ -235,10 +238,10 @@ fn run_with_fault(
     request: &Request,
     route: Route,
     fills: KeyStates,
-    disturbance: Option<Disturbance>,
+    disturbance: Option<InjectedFault>,
     expected: &Outcome,
 ) -> Outcome {
-    let mut groups = request.prepare(route, fills);
+    let mut groups = request.set_up_groups(route, fills);
     if let Some(disturbance) = disturbance {
         disturbance.inject(&mut groups);
     }
@@ -251,10 +254,10 @@ fn run_with_fault(
     if reply.is_none() {
         assert!(disturbance.is_some(), "it is refused without a cause");
         assert_eq!(groups.slot_hashes(), before, "a refusal has changed something");
-    } else if let Some(Disturbance::BlockedKey(key, obstacle)) = disturbance {
+    } else if let Some(InjectedFault::BlockedKey(key, obstacle)) = disturbance {
         // A cross-group command may succeed despite the blocked key, because it requests only the keys that it needs.
         let may_pass = route.crosses_groups() && request.key_count() > 1;
-        if matches!(obstacle, Obstacle::Locked | Obstacle::PipelineLock) {
+        if matches!(obstacle, AccessFault::Locked | AccessFault::PipelineLock) {
             let name = (groups::KEYS[key].to_owned(), 0);
             let has_no_keys =
                 request.sample.key_count == 0 && !uses_keyspace(request.sample.command);
@@ -282,11 +285,11 @@ fn run_with_fault(
     Outcome::new(request, &reply, &groups)
 }
 
-impl Disturbance {
+impl InjectedFault {
     fn inject(self, groups: &mut Groups) {
         match self {
             Self::BlockedKey(key, obstacle) => groups.block_key(key, obstacle),
-            Self::LowLimit(shortage) => groups.shortage = Some(shortage),
+            Self::LowLimit(shortage) => groups.exhausted = Some(shortage),
         }
     }
 }

@@ -55,7 +55,6 @@ fn random_command(random: &mut Rng, last: &mut u64) -> String {
     }
 }
 
-/// Runs `command`, and returns its reply and keyspace events.
 fn reply_and_events(host: &mut Host, command: &str) -> (String, Vec<Event>) {
     host.now_ms += 1;
     (host.send(command), host.machine.take_events())

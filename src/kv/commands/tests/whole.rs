@@ -7,7 +7,7 @@ use crate::{Limits, Progress, SizeLimit};
 pub(super) const SMALL_LIMITS: Limits = Limits { work_max: 2_000_000, ..Limits::STANDARD };
 
 /// Every way in which a command changes the tables. `K` and `L` stand for keys, `N` for a number, `V` for a value.
-const COMMANDS: &[&str] = &[
+const TEMPLATES: &[&str] = &[
     "SET sK V",
     "SET sK V PX N",
     "SET hK V",
@@ -51,9 +51,9 @@ const COMMANDS: &[&str] = &[
     "SWAPSLOTS 0 1",
 ];
 
-fn command(random: &mut fastrand::Rng) -> Vec<u8> {
+fn random_command(random: &mut fastrand::Rng) -> Vec<u8> {
     let template =
-        if random.u16(..400) == 0 { "FLUSHSLOT" } else { random.choice(COMMANDS).unwrap() };
+        if random.u16(..400) == 0 { "FLUSHSLOT" } else { random.choice(TEMPLATES).unwrap() };
     call_of(template.split(' ').map(|word| match word.as_bytes() {
         [b'N'] => random.u32(1..40).to_string(),
         [b'V'] => {
@@ -65,10 +65,10 @@ fn command(random: &mut fastrand::Rng) -> Vec<u8> {
 }
 
 /// Builds a random transaction of up to 60 commands. `SWAPSLOTS` visits every slot, so it is made rare.
-fn transaction(random: &mut fastrand::Rng) -> Vec<Vec<u8>> {
+fn random_transaction(random: &mut fastrand::Rng) -> Vec<Vec<u8>> {
     let mut words = vec![b"EXEC".to_vec(), b"0".to_vec()];
     for _ in 0..random.usize(1..60) {
-        let call = command(random);
+        let call = random_command(random);
         words.extend((!call[4..].starts_with(b"SWAP") || random.u8(..10) == 0).then_some(call));
     }
     words
@@ -88,9 +88,12 @@ impl Host {
             tables.entries().map(|it| (it.name(), it.recomputed_content_hash())).collect();
         let databases = [0, 1].map(|database| tables.keys_in(slot(), database));
         let totals =
-            (tables.content_hash(), tables.bytes(), tables.entry_count(), tables.record_count());
+            (tables.content_hash(), tables.memory(), tables.entry_count(), tables.record_count());
         let expiries = (tables.next_expiry(), tables.expiring_keys());
-        format!("{totals:?} {:?} {expiries:?} {databases:?} {entries:?}", tables.slot_sums(slot()))
+        format!(
+            "{totals:?} {:?} {expiries:?} {databases:?} {entries:?}",
+            tables.slot_totals(slot())
+        )
     }
 
     /// Applies `operations` in one log entry that lets the state grow by `more` bytes.
@@ -115,7 +118,6 @@ impl Host {
         operations.iter().zip(0..).map(apply).collect()
     }
 
-    /// Returns the status of a call when memory is full.
     fn apply_when_full(&mut self, call: &[u8]) -> Status {
         self.apply_capped(0, true, &[Operation::Call { slot: slot(), call }])[0].status
     }
@@ -129,7 +131,7 @@ fn an_undone_transaction_leaves_no_trace() {
         host.machine.record_events(Some(u128::MAX));
         host.machine.track_changes();
         for round in 0..60 {
-            host.call(&transaction(&mut random));
+            host.call(&random_transaction(&mut random));
             host.call(&["BLOCK", "START", &round.to_string(), "BLPOP", "{t}l0", "0"]);
             host.now_ms += random.u64(..8);
             // Remove expired keys in this log entry, so that the next entry does not change them.
@@ -137,7 +139,7 @@ fn an_undone_transaction_leaves_no_trace() {
             let (before, snapshot) =
                 (host.fingerprint(), random.bool().then(|| host.machine.snapshot()));
             let _ = (host.machine.take_events(), host.machine.take_changes());
-            let mut words = transaction(&mut random);
+            let mut words = random_transaction(&mut random);
             words.push(too_long.clone());
             let reply = host.call(&words);
             assert!(
@@ -301,7 +303,7 @@ fn command_over_memory_limit_is_rejected_or_defers_its_frame() {
         statuses(host.apply_capped(1_000, true, &frame)),
         [Status::Ok, Status::MemoryFull, Status::Ok]
     );
-    assert_eq!(host.machine.keys(), 0);
+    assert_eq!(host.machine.key_count(), 0);
     assert_eq!(statuses(host.apply_capped(6_000, true, &frame)), [Status::Ok; 3]);
 }
 
@@ -345,7 +347,8 @@ fn time_slicing_does_not_change_results() {
     );
     let endless = script("for i = 1, 1e9 do redis.call('hset', '{t}h', i % 900, tostring({})) end");
     for round in 0..40 {
-        let call = if round == 20 { endless.clone() } else { call_of(transaction(&mut random)) };
+        let call =
+            if round == 20 { endless.clone() } else { call_of(random_transaction(&mut random)) };
         let expected = host.apply(Operation::Call { slot: slot(), call: &call });
         let (machine, session, sequence) =
             (&mut sliced.machine, sliced.session, Sequence(round + 1));

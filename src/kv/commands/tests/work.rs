@@ -1,15 +1,15 @@
-//! Bytes that a command copies, compares or parses count as its work.
+//! Tests that the bytes which a command copies, compares or parses are charged to the work meter.
 
 use sunstar_commands::grants::Grants;
 
 use super::*;
 
-const LENGTH: usize = 400_000;
+const DIGIT_COUNT: usize = 400_000;
 
 #[test]
 fn long_values_are_charged_although_no_argument_or_reply_has_them() {
     for version in [ClusterVersion::FOURTH, ClusterVersion::NEWEST] {
-        let (mut host, digits) = (Host::at_version(version), "1".repeat(LENGTH));
+        let (mut host, digits) = (Host::at_version(version), "1".repeat(DIGIT_COUNT));
         host.call(&["SET", "{t}string:1", &digits]);
         host.call(&["HSET", "{t}hash:1", "f", &digits]);
         host.send("SADD {t}ids 1");
@@ -21,7 +21,7 @@ fn long_values_are_charged_although_no_argument_or_reply_has_them() {
             "HINCRBYFLOAT {t}hash:1 f 1",
         ] {
             host.send(command);
-            let is_charged = sunstar_meter::used() >= LENGTH as u64 / 16;
+            let is_charged = sunstar_meter::used() >= DIGIT_COUNT as u64 / 16;
             assert_eq!(
                 is_charged,
                 version.rules().meters_all_bytes(),
@@ -59,7 +59,7 @@ fn a_script_pays_for_matching_its_keys_with_the_patterns_of_its_user() {
 #[test]
 fn long_numeric_arguments_are_charged_for_parsing() {
     for command in ["XRANGE {t}x Z +", "SSCAN {t}s Z", "ZCOUNT {t}z Z 1", "ZADD {t}z Z m"] {
-        Host::new().send(&command.replace(" Z", &format!(" {}", "0".repeat(LENGTH))));
-        assert!(sunstar_meter::used() >= LENGTH as u64 / 2, "{command}");
+        Host::new().send(&command.replace(" Z", &format!(" {}", "0".repeat(DIGIT_COUNT))));
+        assert!(sunstar_meter::used() >= DIGIT_COUNT as u64 / 2, "{command}");
     }
 }

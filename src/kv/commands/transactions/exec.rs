@@ -27,7 +27,7 @@ use crate::planted::{PlantedBug, is_planted};
 const LEGACY_REPLY_BYTES_MAX: usize = CALL_REPLY_MAX - VALUE_MAX - 64 * 1_024;
 
 pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let watched = number::unsigned(args[1]).and_then(|count| usize::try_from(count).ok());
+    let watched = number::parse_u64(args[1]).and_then(|count| usize::try_from(count).ok());
     let watched = watched.ok_or(NOT_AN_INTEGER)?;
     let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
     let (watched, queued) = split.ok_or_else(|| wrong_arity(args[0]))?;
@@ -77,7 +77,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             }
         }
         if space.is_undoable() {
-            whole::check_reply(space, reply)
+            whole::check_reply_limits(space, reply)
                 .map_err(|it| it.with_message(transaction_discarded))?;
         }
     }

@@ -51,7 +51,6 @@ const CACHED_REPLIES_MAX: usize = 128;
 /// The maximum total size of the replies cached per token and slot.
 const REPLIES_MAX: usize = 64 << 10;
 
-/// The maximum number of `ONCE` session records per slot.
 const RECORDS_PER_SLOT_MAX: u64 = 16_384;
 
 /// The null replies of blocking commands that find nothing and cannot wait, longest first.
@@ -74,7 +73,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let is_polled = (space.may_cross_groups || space.remote.is_some())
         && call.command.is_some_and(|it| it.has(Flags::BLOCKING));
     let early = sequence.strip_suffix(b"?").filter(|_| is_polled);
-    let sequence = number::unsigned(early.unwrap_or(sequence)).ok_or(NOT_AN_INTEGER)?;
+    let sequence = number::parse_u64(early.unwrap_or(sequence)).ok_or(NOT_AN_INTEGER)?;
     if matches!(call.id(), Some(Id::CALL_ONCE | Id::CALL_SESSION)) {
         return Err(static_error("ERR Command not allowed inside ONCE"));
     }
@@ -131,7 +130,7 @@ pub(crate) fn store_reply(
 ) -> Outcome {
     let (ends, mut record) = (token_expiry(space, token)?, SessionRecord::load(space, token));
     check_record_limit(space, token)?;
-    record.insert(number::unsigned(sequence).ok_or(NOT_AN_INTEGER)?, response);
+    record.insert(number::parse_u64(sequence).ok_or(NOT_AN_INTEGER)?, response);
     space.put_record(token, &record.encode(), ends);
     Ok(())
 }
@@ -140,9 +139,9 @@ pub(crate) fn store_reply(
 pub(crate) fn session(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let sub = args[1].to_ascii_uppercase();
     match (&sub[..], &args[2..]) {
-        (b"OPEN", []) => open(space, reply),
-        (b"CLOSE", &[_, token]) => return close(space, token, reply),
-        (b"INFO", &[_, token]) => return info(space, token, reply),
+        (b"OPEN", []) => open_session(space, reply),
+        (b"CLOSE", &[_, token]) => return close_session(space, token, reply),
+        (b"INFO", &[_, token]) => return session_info(space, token, reply),
         (b"OPEN" | b"CLOSE" | b"INFO", _) => {
             return Err(wrong_arity(&[b"session|", &sub[..]].concat()));
         }
@@ -152,15 +151,14 @@ pub(crate) fn session(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 }
 
 /// Replies with a new token, made unique by the command's group and log position.
-fn open(space: &Keyspace<'_>, reply: &mut Reply) {
-    /// An upper bound on the number of commands in one log entry.
+fn open_session(space: &Keyspace<'_>, reply: &mut Reply) {
     const COMMANDS_PER_ENTRY_MAX: u128 = 1 << 24;
-    let (group, place) = (space.origin.group, space.origin.log_position);
+    let (group, place) = (space.log_origin.group, space.log_origin.log_position);
     let number = u128::from(place.index.0) * COMMANDS_PER_ENTRY_MAX + u128::from(place.position);
     reply.bulk(format!("{}-{}-{number}", space.now_ms(), group.0).as_bytes());
 }
 
-fn close(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
+fn close_session(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     let ends = token_expiry(space, token)?;
     check_record_limit(space, token)?;
     let closed = SessionRecord { is_closed: true, ..SessionRecord::default() };
@@ -169,7 +167,7 @@ fn close(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-fn info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
+fn session_info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     let (ends, record) = (token_expiry(space, token)?, SessionRecord::load(space, token));
     let state = match (record.is_closed, space.record(token)) {
         (true, _) => "closed",
@@ -193,7 +191,7 @@ fn info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
 
 /// Returns whether `ONCE` would reply without executing a command under this sequence.
 pub(crate) fn skips_execution(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) -> bool {
-    number::unsigned(sequence).filter(|_| token_expiry(space, token).is_ok()).is_none_or(
+    number::parse_u64(sequence).filter(|_| token_expiry(space, token).is_ok()).is_none_or(
         |sequence| {
             let record = SessionRecord::load(space, token);
             record.is_closed
@@ -204,14 +202,14 @@ pub(crate) fn skips_execution(space: &Keyspace<'_>, token: &[u8], sequence: &[u8
 }
 
 /// Returns whether untrusted bytes are a valid `ONCE` record.
-pub(crate) fn is_record(bytes: &[u8]) -> bool {
+pub(crate) fn is_valid_record(bytes: &[u8]) -> bool {
     SessionRecord::decode(bytes).is_ok()
 }
 
 /// Returns a token's expiry time. Fails if the token is invalid or has expired.
 fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
     let mut parts = token.split(|&byte| byte == b'-');
-    let mut part = || parts.next().and_then(number::unsigned);
+    let mut part = || parts.next().and_then(number::parse_u64);
     let (Some(opened), Some(_group), Some(_number), None) = (part(), part(), part(), parts.next())
     else {
         return Err(BAD_TOKEN);
@@ -228,8 +226,8 @@ fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
 
 /// Fails if `token` needs a new record and the slot already has `RECORDS_PER_SLOT_MAX`.
 fn check_record_limit(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
-    let (sums, _) = space.tables().slot_sums(space.slot);
-    if u64::from(sums.records - sums.markers) >= RECORDS_PER_SLOT_MAX
+    let (sums, _) = space.tables().slot_totals(space.slot);
+    if u64::from(sums.record_count - sums.marker_count) >= RECORDS_PER_SLOT_MAX
         && space.record(token).is_none()
     {
         return Err(TOO_MANY_SESSIONS);
@@ -244,7 +242,7 @@ struct SessionRecord {
     is_closed: bool,
     /// No sequence at or below the floor is executed any more.
     sequence_floor: u64,
-    /// Sequences, ascending, each with its first reply.
+    /// The executed sequence numbers in ascending order, each with its original reply.
     replies: Vec<(u64, Vec<u8>)>,
 }
 
@@ -277,11 +275,11 @@ impl SessionRecord {
 
     fn decode(bytes: &[u8]) -> Result<Self, UnexpectedEnd> {
         let mut reader = Reader(bytes);
-        let [_format, state] = reader.array()?;
+        let [_format, state] = reader.take_array()?;
         let (sequence_floor, mut replies) = (reader.u64()?, Vec::new());
         while !reader.0.is_empty() {
             let sequence = reader.u64()?;
-            let length = u32::from_le_bytes(reader.array()?);
+            let length = u32::from_le_bytes(reader.take_array()?);
             replies.push((sequence, reader.take(length as usize)?.to_vec()));
         }
         Ok(Self { is_closed: state == 1, sequence_floor, replies })

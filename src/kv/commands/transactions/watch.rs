@@ -95,7 +95,7 @@ pub(crate) fn is_unchanged(
         let sign = space.in_database(token_database(response), |space| version_token(space, key));
         return Ok(sign.is_some_and(|sign| sign.as_bytes() == response));
     }
-    let response = number::unsigned(response).ok_or(NOT_AN_INTEGER)?;
+    let response = number::parse_u64(response).ok_or(NOT_AN_INTEGER)?;
     Ok(response == version_of(space, key).unwrap_or(0))
 }
 

@@ -8,7 +8,6 @@ use crate::{
     Answer, Command, Operation, PieceError, Position, Restorer, SlotPieces, Status, WrongSlot,
 };
 
-/// A test fixture: one group's state machine with an open session.
 struct TestGroup {
     id: GroupId,
     machine: Machine,
@@ -24,7 +23,6 @@ impl TestGroup {
         Self { id: GroupId(id), machine, session, sequence: 0 }
     }
 
-    /// Begins the next entry.
     fn entry(&mut self) -> &mut Machine {
         let index = self.machine.applied().0.0 + 1;
         self.machine.begin_entry(Index(index), Term(1), WallTime(1));
@@ -48,7 +46,6 @@ impl TestGroup {
         self.execute(Operation::Put { key, value }).status
     }
 
-    /// Returns a machine restored from this group's snapshot.
     fn clone_via_snapshot(&self) -> Machine {
         let mut snapshot = self.machine.snapshot();
         let mut restore = Restorer::new(self.id);
@@ -71,12 +68,12 @@ impl TestGroup {
     }
 }
 
-fn slot() -> Slot {
+fn test_slot() -> Slot {
     Slot::of_key(b"{tag}")
 }
 
 fn source_and_target() -> (TestGroup, TestGroup) {
-    (TestGroup::new(1, &[slot()].into_iter().collect()), TestGroup::new(2, &SlotSet::new()))
+    (TestGroup::new(1, &[test_slot()].into_iter().collect()), TestGroup::new(2, &SlotSet::new()))
 }
 
 fn state(error: SlotError) -> SlotState {
@@ -86,28 +83,25 @@ fn state(error: SlotError) -> SlotState {
     }
 }
 
-/// Imports all chunks of a transfer round into `group`.
 fn import_all(group: &mut TestGroup, pieces: &mut SlotPieces, about_bytes: usize) {
     while let Some(piece) = pieces.next_piece(about_bytes) {
         group.entry().import_chunk(&piece).expect("the next one");
     }
 }
 
-type Content = BTreeMap<Vec<u8>, Vec<u8>>;
+type KeyValueMap = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A slot that is randomly written and migrated, with a model of its expected content.
 struct RandomMigration {
     rng: fastrand::Rng,
     source: TestGroup,
     target: TestGroup,
-    model: Content,
+    model: KeyValueMap,
     /// The number of distinct keys to choose from.
     key_count: u32,
     /// The import's ID, and the newest export that it has received or is receiving.
     current_import: Option<(Index, SlotExport)>,
-    /// The remaining chunks of the current transfer round.
     remaining_chunks: Option<SlotPieces>,
-    /// Whether all chunks of the current round were imported.
     is_round_done: bool,
     /// The most recently imported chunk, for testing duplicates.
     last_chunk: Vec<u8>,
@@ -118,7 +112,7 @@ impl RandomMigration {
         let (source, target) = source_and_target();
         let mut rng = fastrand::Rng::with_seed(seed);
         let key_count = [3, 12, 60, 400][rng.usize(..4)];
-        let (model, last_chunk) = (Content::new(), Vec::new());
+        let (model, last_chunk) = (KeyValueMap::new(), Vec::new());
         Self {
             rng,
             source,
@@ -132,7 +126,7 @@ impl RandomMigration {
         }
     }
 
-    fn write(&mut self) {
+    fn random_write(&mut self) {
         let key = format!("{{tag}}{}", self.rng.u32(..self.key_count)).into_bytes();
         let value = vec![self.rng.u8(..); self.rng.usize(..60)];
         match self.rng.u32(..4) {
@@ -151,23 +145,22 @@ impl RandomMigration {
         }
     }
 
-    /// Begins or restarts the slot import.
-    fn begin(&mut self) {
+    fn begin_import(&mut self) {
         let target = self.target.entry();
         let since = match &self.current_import {
-            None => target.begin_import(slot()),
-            Some((since, _)) => target.restart_import(slot(), *since),
+            None => target.begin_import(test_slot()),
+            Some((since, _)) => target.restart_import(test_slot(), *since),
         };
         let since = since.expect("the slot is not here");
-        let export = self.source.machine.export(slot()).expect("served or frozen");
+        let export = self.source.machine.export(test_slot()).expect("served or frozen");
         assert_eq!(export.key_count(), self.model.len() as u64);
-        (self.remaining_chunks, self.is_round_done) = (Some(export.contents(since)), false);
+        (self.remaining_chunks, self.is_round_done) = (Some(export.all_chunks(since)), false);
         self.current_import = Some((since, export));
     }
 
     /// Imports the next chunk, or begins the next transfer round.
     fn advance(&mut self) {
-        let Some((since, newest)) = &mut self.current_import else { return self.begin() };
+        let Some((since, newest)) = &mut self.current_import else { return self.begin_import() };
         let about_bytes = self.rng.usize(..900);
         let piece = self.remaining_chunks.as_mut().and_then(|round| round.next_piece(about_bytes));
         self.is_round_done = piece.is_none();
@@ -181,12 +174,12 @@ impl RandomMigration {
         if newest.is_frozen() {
             return;
         }
-        let SlotState::Arriving(arrival) = self.target.machine.slot_state(slot()) else {
-            panic!("{:?}", self.target.machine.slot_state(slot()))
+        let SlotState::Arriving(arrival) = self.target.machine.slot_state(test_slot()) else {
+            panic!("{:?}", self.target.machine.slot_state(test_slot()))
         };
         assert!(arrival.round_done);
         assert_eq!(arrival.hash, newest.content_hash());
-        let export = self.source.machine.export(slot()).expect("served or frozen");
+        let export = self.source.machine.export(test_slot()).expect("served or frozen");
         let round = export.changes_since(newest, *since, arrival.next);
         (self.remaining_chunks, self.is_round_done) = (Some(round), false);
         *newest = export;
@@ -194,7 +187,7 @@ impl RandomMigration {
 
     /// Completes the migration, and checks the slot's content against the model.
     fn finish(&mut self) {
-        let frozen = self.source.entry().freeze_slot(slot()).expect("served");
+        let frozen = self.source.entry().freeze_slot(test_slot()).expect("served");
         let is_final = |random: &Self| {
             random.current_import.as_ref().is_some_and(|(_, export)| export.is_frozen())
         };
@@ -204,16 +197,16 @@ impl RandomMigration {
         let (since, export) = self.current_import.take().expect("it has come");
         self.source.check_invariants();
         self.target.check_invariants();
-        self.target.entry().serve_slot(slot(), since).expect("all of it has come");
-        self.source.entry().drop_slot(slot(), frozen).expect("frozen");
-        let here = self.target.machine.export(slot()).expect("served");
+        self.target.entry().serve_slot(test_slot(), since).expect("all of it has come");
+        self.source.entry().drop_slot(test_slot(), frozen).expect("frozen");
+        let here = self.target.machine.export(test_slot()).expect("served");
         assert_eq!(here.content_hash(), export.content_hash());
         assert_eq!((here.key_count(), here.bytes()), (export.key_count(), export.bytes()));
         for (key, value) in &self.model {
             assert_eq!(self.target.machine.get(key), Ok(Some(value.as_slice())));
         }
-        assert_eq!(self.target.machine.keys(), self.model.len() as u64);
-        assert_eq!(self.source.machine.keys(), 0);
+        assert_eq!(self.target.machine.key_count(), self.model.len() as u64);
+        assert_eq!(self.source.machine.key_count(), 0);
         self.source.check_invariants();
         self.target.check_invariants();
     }
@@ -226,8 +219,8 @@ fn migrated_slot_matches_its_source_despite_concurrent_writes() {
         let steps = random.rng.u32(1..400);
         for step in 0..steps {
             match random.rng.u32(..40) {
-                0..30 => random.write(),
-                30 if random.rng.u32(..4) == 0 => random.begin(),
+                0..30 => random.random_write(),
+                30 if random.rng.u32(..4) == 0 => random.begin_import(),
                 31 => random.target.check_invariants(),
                 _ => random.advance(),
             }
@@ -239,7 +232,7 @@ fn migrated_slot_matches_its_source_despite_concurrent_writes() {
         random.finish();
         // Migrate the slot back to the original group, which has been empty since the first migration.
         std::mem::swap(&mut random.source, &mut random.target);
-        (0..20).for_each(|_| random.write());
+        (0..20).for_each(|_| random.random_write());
         random.finish();
     }
 }
@@ -250,14 +243,14 @@ fn incremental_round_sends_only_changed_keys() {
     for key in 0..5_000 {
         source.put(format!("{{tag}}{key}").as_bytes(), b"a value of some length");
     }
-    let earlier = source.machine.export(slot()).expect("served");
+    let earlier = source.machine.export(test_slot()).expect("served");
     let none = earlier.changes_since(&earlier, Index(1), 0).next_piece(1 << 20);
     assert_eq!(none.expect("one without records").len(), 45);
     source.put(b"{tag}7", b"changed");
     source.put(b"{tag}8", b"a value of some length");
     source.execute(Operation::Delete { key: b"{tag}9" });
     source.put(b"{tag}new", b"new");
-    let later = source.machine.export(slot()).expect("served");
+    let later = source.machine.export(test_slot()).expect("served");
     let mut round = later.changes_since(&earlier, Index(1), 4);
     let piece = round.next_piece(1 << 20).expect("the changes");
     assert_eq!(round.next_piece(1 << 20), None);
@@ -286,7 +279,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     let (mut source, mut target) = source_and_target();
     source.put(b"{tag}1", b"one");
     let absent = SlotState::Absent;
-    let slot = slot();
+    let slot = test_slot();
     assert_eq!(target.machine.export(slot).err().map(state), Some(absent));
     assert_eq!(target.entry().freeze_slot(slot).map_err(state), Err(absent));
     assert_eq!(target.entry().serve_slot(slot, Index(1)).map_err(state), Err(absent));
@@ -307,7 +300,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
 
     // Importing all chunks is not enough while the source has not frozen the slot.
     let open = source.machine.export(slot).expect("served");
-    import_all(&mut target, &mut open.contents(since), 1);
+    import_all(&mut target, &mut open.all_chunks(since), 1);
     assert_eq!(target.entry().serve_slot(slot, since), missing);
     assert_eq!(target.machine.get(b"{tag}1"), Err(WrongSlot), "nothing is read yet");
     let refused = target.machine.export(slot).err().map(state);
@@ -329,7 +322,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     assert_eq!(source.entry().drop_slot(slot, Index(1)), stale);
     assert_eq!(source.entry().drop_slot(slot, frozen), Ok(()));
     assert_eq!(source.entry().drop_slot(slot, frozen), Ok(()));
-    assert_eq!((source.machine.keys(), source.machine.served_slot_count()), (0, 0));
+    assert_eq!((source.machine.key_count(), source.machine.served_slot_count()), (0, 0));
     source.check_invariants();
     target.check_invariants();
 }
@@ -340,10 +333,10 @@ fn only_the_next_expected_chunk_is_imported() {
     for key in 0..30 {
         source.put(format!("{{tag}}{key}").as_bytes(), b"some value");
     }
-    let slot = slot();
+    let slot = test_slot();
     let since = target.entry().begin_import(slot).expect("absent");
     let earlier = source.machine.export(slot).expect("served");
-    let mut pieces = earlier.contents(since);
+    let mut pieces = earlier.all_chunks(since);
     let pieces: Vec<Vec<u8>> = std::iter::from_fn(|| pieces.next_piece(300)).collect();
     let early = SlotError::TooEarly { slot, expected: 0, found: 1 };
     assert_eq!(target.entry().import_chunk(&pieces[1]), Err(early));
@@ -355,7 +348,7 @@ fn only_the_next_expected_chunk_is_imported() {
     let of_later = later.changes_since(&earlier, since, 1).next_piece(200).expect("a piece");
     let other = SlotError::WrongTransferRound { slot, number: 1 };
     assert_eq!(target.entry().import_chunk(&of_later), Err(other));
-    let elsewhere = later.contents(Index(99)).next_piece(200).expect("a piece");
+    let elsewhere = later.all_chunks(Index(99)).next_piece(200).expect("a piece");
     let stale = SlotError::StaleMigration { slot, named: Index(99), since };
     assert_eq!(target.entry().import_chunk(&elsewhere), Err(stale));
     assert_eq!(source.entry().import_chunk(&pieces[1]).map_err(state), Err(SlotState::Served));
@@ -373,14 +366,14 @@ fn only_the_next_expected_chunk_is_imported() {
     let refused = target.entry().import_chunk(&changes.next_piece(200).expect("a piece"));
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
     let since = target.entry().restart_import(slot, since).expect("under way");
-    assert_eq!(target.machine.keys(), 0);
-    import_all(&mut target, &mut later.contents(since), 200);
+    assert_eq!(target.machine.key_count(), 0);
+    import_all(&mut target, &mut later.all_chunks(since), 200);
     target.check_invariants();
 
     // Content that differs from the source's is not served, even after the final round.
     source.entry().freeze_slot(slot).expect("served");
     let since = target.entry().restart_import(slot, since).expect("under way");
-    let mut whole = source.machine.export(slot).expect("frozen").contents(since);
+    let mut whole = source.machine.export(slot).expect("frozen").all_chunks(since);
     let whole = whole.next_piece(1 << 20).expect("all of it");
     let arrival = target.entry().import_chunk(&whole[..45]).expect("a shorter one");
     assert!(arrival.round_done && arrival.is_final);
@@ -391,7 +384,7 @@ fn only_the_next_expected_chunk_is_imported() {
 #[test]
 fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     let (mut source, mut target) = source_and_target();
-    let slot = slot();
+    let slot = test_slot();
     let frozen = source.entry().freeze_slot(slot).expect("served");
     let put = Operation::Put { key: b"{tag}", value: b"v" };
     let refused = source.execute(put);
@@ -399,7 +392,7 @@ fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     let carry = |from: &mut TestGroup, to: &mut TestGroup, frozen: Index| {
         let since = to.entry().begin_import(slot).expect("absent");
         let export = from.machine.export(slot).expect("frozen");
-        import_all(to, &mut export.contents(since), 100);
+        import_all(to, &mut export.all_chunks(since), 100);
         to.entry().serve_slot(slot, since).expect("it has arrived");
         from.entry().drop_slot(slot, frozen).expect("frozen");
     };
@@ -420,13 +413,13 @@ fn dropped_slot_stays_in_snapshots_and_is_freed_incrementally() {
         source.put(format!("{{tag}}{key}").as_bytes(), b"v");
     }
     let before = source.machine.bytes();
-    let frozen = source.entry().freeze_slot(slot()).expect("served");
+    let frozen = source.entry().freeze_slot(test_slot()).expect("served");
     let hash = source.machine.state_hash();
     let mut snapshot = source.machine.snapshot();
     let chunk = snapshot.next_chunk(500).expect("the first of many");
-    source.entry().drop_slot(slot(), frozen).expect("frozen");
+    source.entry().drop_slot(test_slot(), frozen).expect("frozen");
     assert_eq!(source.machine.bytes(), before - 4_000 * 60);
-    assert!(!source.machine.reclaim(1_000), "the snapshot has it still");
+    assert!(!source.machine.free_dropped_keys(1_000), "the snapshot has it still");
     assert_eq!(source.machine.unreclaimed_keys(), 4_000);
 
     let mut restore = Restorer::new(GroupId(1));
@@ -436,9 +429,9 @@ fn dropped_slot_stays_in_snapshots_and_is_freed_incrementally() {
     }
     let restored = restore.finish().expect("all of it");
     assert_eq!((restored.state_hash(), restored.bytes()), (hash, before));
-    assert!(source.machine.reclaim(1_000));
+    assert!(source.machine.free_dropped_keys(1_000));
     assert_eq!(source.machine.unreclaimed_keys(), 3_000_usize.next_multiple_of(CHUNK_LEN));
-    while source.machine.reclaim(1_000) {}
+    while source.machine.free_dropped_keys(1_000) {}
     assert_eq!(source.machine.unreclaimed_keys(), 0);
     source.check_invariants();
 }
@@ -446,13 +439,13 @@ fn dropped_slot_stays_in_snapshots_and_is_freed_incrementally() {
 #[test]
 fn unowned_slot_can_be_created_without_an_import() {
     let (mut source, mut target) = source_and_target();
-    let slot = slot();
+    let slot = test_slot();
     source.put(b"{tag}", b"v");
     assert_eq!(source.entry().create_slot(slot), Ok(()), "it is served");
     assert_eq!(source.machine.get(b"{tag}"), Ok(Some(&b"v"[..])));
     let frozen = source.entry().freeze_slot(slot).expect("served");
     let refused = source.entry().create_slot(slot).map_err(state);
-    assert_eq!(refused, Err(SlotState::Frozen { index: frozen }));
+    assert_eq!(refused, Err(SlotState::Frozen { log_index: frozen }));
     let since = target.entry().begin_import(slot).expect("absent");
     let refused = target.entry().create_slot(slot).map_err(state);
     assert!(matches!(refused, Err(SlotState::Arriving(_))), "{refused:?}");

@@ -10,7 +10,7 @@ use crate::{
     SlotCounts, SlotState, Status,
 };
 
-/// An operation that owns its bytes; each kind's fields as in `Operation`.
+/// An owned version of `Operation`, whose variants have the same fields in the same order.
 #[derive(Clone, Debug)]
 pub(super) enum OwnedOp {
     Put(Vec<u8>, Vec<u8>),
@@ -40,17 +40,14 @@ impl OwnedOp {
     }
 }
 
-/// The payload of one log entry.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
-    /// Opens the given number of sessions.
     OpenSessions(u32),
     CloseSession(SessionId),
     Batch {
         session: SessionId,
-        lowest: Sequence,
+        lowest_sequence: Sequence,
         commands: Vec<(Sequence, OwnedOp)>,
-        /// Whether the batch's commands are applied atomically.
         atomic: bool,
     },
     /// Stops serving the slot.
@@ -59,15 +56,12 @@ pub(super) enum Event {
     CreateSlot(Slot),
     /// Drops a frozen or importing slot, using its current migration ID.
     DropSlot(Slot),
-    /// Begins importing the slot.
     BeginImport(Slot),
     /// Imports the given keys and values, and starts serving the slot.
-    Receive(Slot, BTreeMap<Vec<u8>, Vec<u8>>),
-    /// Replaces the host's metadata.
+    EndImport(Slot, BTreeMap<Vec<u8>, Vec<u8>>),
     SetMetadata(Bytes),
 }
 
-/// An entry of the log.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) index: Index,
@@ -84,10 +78,9 @@ pub(super) enum Output {
     SessionExpired,
     Answers(Vec<Answer>),
     /// Whether a slot operation succeeded.
-    Slot(bool),
+    SlotOpResult(bool),
 }
 
-/// Applies an entry to a machine.
 pub(super) fn apply(machine: &mut Machine, entry: &Entry) -> Output {
     machine.begin_entry(entry.index, entry.term, entry.timestamp);
     match &entry.event {
@@ -98,8 +91,8 @@ pub(super) fn apply(machine: &mut Machine, entry: &Entry) -> Output {
             machine.close_session(*session);
             Output::Done
         }
-        Event::Batch { session, lowest, commands, atomic } => {
-            let Ok(mut batch) = machine.begin_batch(*session, *lowest) else {
+        Event::Batch { session, lowest_sequence, commands, atomic } => {
+            let Ok(mut batch) = machine.begin_batch(*session, *lowest_sequence) else {
                 return Output::SessionExpired;
             };
             let commands = commands.iter().map(|(sequence, owned)| {
@@ -116,18 +109,20 @@ pub(super) fn apply(machine: &mut Machine, entry: &Entry) -> Output {
                 .map(|(position, command)| batch.apply(place(position), command));
             Output::Answers(answers.collect())
         }
-        Event::CreateSlot(slot) => Output::Slot(machine.create_slot(*slot).is_ok()),
-        Event::FreezeSlot(slot) => Output::Slot(machine.freeze_slot(*slot).is_ok()),
+        Event::CreateSlot(slot) => Output::SlotOpResult(machine.create_slot(*slot).is_ok()),
+        Event::FreezeSlot(slot) => Output::SlotOpResult(machine.freeze_slot(*slot).is_ok()),
         Event::DropSlot(slot) => {
             let named = match machine.slot_state(*slot) {
-                SlotState::Frozen { index: since }
+                SlotState::Frozen { log_index: since }
                 | SlotState::Arriving(Import { id: since, .. }) => since,
                 SlotState::Absent | SlotState::Served => entry.index,
             };
-            Output::Slot(machine.drop_slot(*slot, named).is_ok())
+            Output::SlotOpResult(machine.drop_slot(*slot, named).is_ok())
         }
-        Event::BeginImport(slot) => Output::Slot(machine.begin_import(*slot).is_ok()),
-        Event::Receive(slot, content) => Output::Slot(finish_import(machine, *slot, content)),
+        Event::BeginImport(slot) => Output::SlotOpResult(machine.begin_import(*slot).is_ok()),
+        Event::EndImport(slot, content) => {
+            Output::SlotOpResult(finish_import(machine, *slot, content))
+        }
         Event::SetMetadata(bytes) => {
             machine.set_host_metadata(bytes.clone());
             Output::Done
@@ -147,7 +142,7 @@ fn finish_import(machine: &mut Machine, slot: Slot, content: &BTreeMap<Vec<u8>, 
         batch.apply(Position { index: Index(1), position: 0 }, Some(command));
     }
     source.freeze_slot(slot).expect("served");
-    let mut pieces = source.export(slot).expect("frozen").contents(id);
+    let mut pieces = source.export(slot).expect("frozen").all_chunks(id);
     while let Some(piece) = pieces.next_piece(50) {
         machine.import_chunk(&piece).expect("the next one");
     }
@@ -161,7 +156,6 @@ struct ModelSession {
     answers: BTreeMap<u64, Answer>,
 }
 
-/// The reference model of the state machine.
 pub(super) struct Model {
     owned: BTreeSet<u16>,
     frozen: BTreeSet<u16>,
@@ -225,12 +219,12 @@ impl Model {
                 self.sessions.remove(session);
                 Output::Done
             }
-            Event::Batch { session, lowest, commands, atomic } => {
+            Event::Batch { session, lowest_sequence, commands, atomic } => {
                 let Some(mut state) = self.sessions.remove(session) else {
                     return Output::SessionExpired;
                 };
                 state.last_use = self.now;
-                state.lowest_sequence = state.lowest_sequence.max(lowest.0);
+                state.lowest_sequence = state.lowest_sequence.max(lowest_sequence.0);
                 state.answers.retain(|&sequence, _| sequence >= state.lowest_sequence);
                 let place = |position| Position { index: entry.index, position };
                 let answers = if *atomic {
@@ -250,7 +244,7 @@ impl Model {
                 if !is_moving {
                     self.owned.insert(slot);
                 }
-                Output::Slot(!is_moving)
+                Output::SlotOpResult(!is_moving)
             }
             Event::SetMetadata(bytes) => {
                 self.metadata = bytes.clone();
@@ -258,24 +252,24 @@ impl Model {
             }
             Event::FreezeSlot(slot) => {
                 let slot = slot.number();
-                Output::Slot(self.frozen.contains(&slot) || self.freeze(slot))
+                Output::SlotOpResult(self.frozen.contains(&slot) || self.freeze(slot))
             }
-            Event::DropSlot(slot) => Output::Slot(self.drop_slot(slot.number())),
+            Event::DropSlot(slot) => Output::SlotOpResult(self.drop_slot(slot.number())),
             Event::BeginImport(slot) => {
                 let slot = slot.number();
                 let is_here = self.owned.contains(&slot) || self.frozen.contains(&slot);
                 if !is_here {
                     self.importing.insert(slot);
                 }
-                Output::Slot(!is_here)
+                Output::SlotOpResult(!is_here)
             }
-            Event::Receive(slot, content) => {
+            Event::EndImport(slot, content) => {
                 let was_arriving = self.importing.remove(&slot.number());
                 if was_arriving {
                     self.owned.insert(slot.number());
                     self.keys.extend(content.clone());
                 }
-                Output::Slot(was_arriving)
+                Output::SlotOpResult(was_arriving)
             }
         }
     }
@@ -340,7 +334,7 @@ impl Model {
         let all_new = commands.iter().all(|(sequence, _)| is_new(sequence.0));
         let all_known = commands.iter().all(|(_, owned)| owned.operation().is_some());
         let outcomes = if all_new && all_known {
-            self.all_or_none(commands)
+            self.apply_all_or_none(commands)
         } else {
             vec![(Status::Aborted, 0); commands.len()]
         };
@@ -373,8 +367,7 @@ impl Model {
         answers.collect()
     }
 
-    /// Executes the commands, and rolls all of them back if one fails.
-    fn all_or_none(&mut self, commands: &[(Sequence, OwnedOp)]) -> Vec<(Status, i64)> {
+    fn apply_all_or_none(&mut self, commands: &[(Sequence, OwnedOp)]) -> Vec<(Status, i64)> {
         let before = self.keys.clone();
         let execute =
             |(_, owned): &(_, OwnedOp)| self.apply_operation(owned.operation().expect("known"));
@@ -463,22 +456,22 @@ impl EntryGenerator {
         // Some timestamps go backwards, as with a skewed leader clock.
         let timestamp = WallTime(self.now - self.rng.u64(..self.now.min(1_000_000)));
         let (index, term) = (Index(self.index), Term(self.index / 100));
-        Entry { index, term, timestamp, event: self.event() }
+        Entry { index, term, timestamp, event: self.random_event() }
     }
 
-    fn event(&mut self) -> Event {
+    fn random_event(&mut self) -> Event {
         match self.rng.u32(..40) {
-            _ if self.sessions.is_empty() => self.open(),
-            0 => self.open(),
-            1 => Event::CloseSession(self.session().0),
+            _ if self.sessions.is_empty() => self.open_sessions_event(),
+            0 => self.open_sessions_event(),
+            1 => Event::CloseSession(self.random_session().0),
             2..5 => self.slot_event(),
-            5 => Event::SetMetadata(Bytes::copy_of(&self.value())),
+            5 => Event::SetMetadata(Bytes::copy_of(&self.random_value())),
             6..12 => self.atomic_batch(),
-            _ => self.batch(),
+            _ => self.random_batch(),
         }
     }
 
-    fn open(&mut self) -> Event {
+    fn open_sessions_event(&mut self) -> Event {
         let count = self.rng.u32(1..4);
         let ids = (0..u64::from(count)).map(|ordinal| SessionId((self.index << 16) + ordinal));
         self.sessions.extend(ids.map(|id| (id, 0)));
@@ -486,7 +479,7 @@ impl EntryGenerator {
     }
 
     fn slot_event(&mut self) -> Event {
-        let key = self.key();
+        let key = self.random_key();
         let slot = Slot::of_key(&key);
         match self.rng.u32(..10) {
             0..2 => Event::FreezeSlot(slot),
@@ -494,38 +487,43 @@ impl EntryGenerator {
             4..6 => Event::BeginImport(slot),
             6 => Event::CreateSlot(slot),
             _ => {
-                let others = std::iter::repeat_with(|| self.key()).take(9).collect::<Vec<_>>();
+                let others =
+                    std::iter::repeat_with(|| self.random_key()).take(9).collect::<Vec<_>>();
                 let of_slot = others.into_iter().filter(|key| Slot::of_key(key) == slot);
                 let keys: Vec<_> = of_slot.chain([key]).collect();
-                Event::Receive(slot, keys.into_iter().map(|key| (key, self.value())).collect())
+                Event::EndImport(
+                    slot,
+                    keys.into_iter().map(|key| (key, self.random_value())).collect(),
+                )
             }
         }
     }
 
     /// Picks a recently opened session or, occasionally, any session.
-    fn session(&mut self) -> &mut (SessionId, u64) {
+    fn random_session(&mut self) -> &mut (SessionId, u64) {
         let recent =
             if self.rng.u32(..10) == 0 { 0 } else { self.sessions.len().saturating_sub(6) };
         let at = self.rng.usize(recent..self.sessions.len());
         &mut self.sessions[at]
     }
 
-    fn batch(&mut self) -> Event {
+    fn random_batch(&mut self) -> Event {
         let count = self.rng.u64(1..20);
-        let session = self.session();
+        let session = self.random_session();
         let (id, highest) = *session;
         session.1 += count;
         let lowest = highest.saturating_sub(self.rng.u64(..40));
-        let commands = (1..=count).map(|step| (self.sequence(highest + step), self.command()));
+        let commands =
+            (1..=count).map(|step| (self.random_sequence(highest + step), self.random_command()));
         let commands = commands.collect();
-        Event::Batch { session: id, lowest: Sequence(lowest), commands, atomic: false }
+        Event::Batch { session: id, lowest_sequence: Sequence(lowest), commands, atomic: false }
     }
 
     /// Generates an atomic batch of a few commands on one slot, mostly with new sequence numbers.
     fn atomic_batch(&mut self) -> Event {
         let count = self.rng.u64(1..6);
-        let first = self.key();
-        let session = self.session();
+        let first = self.random_key();
+        let session = self.random_session();
         let (id, highest) = *session;
         session.1 += count;
         let (before, lowest) = match self.rng.u32(..10) {
@@ -535,21 +533,21 @@ impl EntryGenerator {
             _ => (highest, highest.saturating_sub(self.rng.u64(..9))),
         };
         let commands = (1..=count).map(|step| {
-            let mut command = self.command();
+            let mut command = self.random_command();
             while command
                 .operation()
                 .is_some_and(|it| Slot::of_key(it.key()) != Slot::of_key(&first))
             {
-                command = self.command();
+                command = self.random_command();
             }
             (Sequence(before + step), command)
         });
         let commands = commands.collect();
-        Event::Batch { session: id, lowest: Sequence(lowest), commands, atomic: true }
+        Event::Batch { session: id, lowest_sequence: Sequence(lowest), commands, atomic: true }
     }
 
     /// Picks a sequence number: usually `next`, sometimes an earlier or later one.
-    fn sequence(&mut self, next: u64) -> Sequence {
+    fn random_sequence(&mut self, next: u64) -> Sequence {
         Sequence(match self.rng.u32(..10) {
             0..3 => next.saturating_sub(self.rng.u64(..50)),
             3 => next + self.rng.u64(..100),
@@ -558,17 +556,17 @@ impl EntryGenerator {
         })
     }
 
-    fn command(&mut self) -> OwnedOp {
-        let key = self.key();
+    fn random_command(&mut self) -> OwnedOp {
+        let key = self.random_key();
         match self.rng.u32(..20) {
-            0..6 => OwnedOp::Put(key, self.value()),
-            6..10 => OwnedOp::Append(key, self.value()),
+            0..6 => OwnedOp::Put(key, self.random_value()),
+            6..10 => OwnedOp::Append(key, self.random_value()),
             10..14 => OwnedOp::Delete(key),
             14..16 => {
-                let expected = self.rng.bool().then(|| self.value());
-                OwnedOp::CompareAndSet(key, expected, self.value())
+                let expected = self.rng.bool().then(|| self.random_value());
+                OwnedOp::CompareAndSet(key, expected, self.random_value())
             }
-            16 => OwnedOp::Compare(key, self.rng.bool().then(|| self.value())),
+            16 => OwnedOp::Compare(key, self.rng.bool().then(|| self.random_value())),
             17..19 => {
                 let deltas = [1, 1, 1, -7, i64::MAX];
                 OwnedOp::Increment(key, deltas[self.rng.usize(..deltas.len())])
@@ -578,7 +576,7 @@ impl EntryGenerator {
     }
 
     /// Picks a random key: either one of many that share a slot, or one of several in separate slots.
-    pub(super) fn key(&mut self) -> Vec<u8> {
+    pub(super) fn random_key(&mut self) -> Vec<u8> {
         match self.rng.u32(..3) {
             0 => format!("{{tag}}{}", self.rng.u32(..60)).into_bytes(),
             1 => format!("key-{}", self.rng.u32(..40)).into_bytes(),
@@ -587,7 +585,7 @@ impl EntryGenerator {
     }
 
     /// Picks a random value. Short values often repeat, so that comparisons sometimes succeed.
-    fn value(&mut self) -> Vec<u8> {
+    fn random_value(&mut self) -> Vec<u8> {
         match self.rng.u32(..10) {
             0..5 => vec![b'0'; self.rng.usize(..2)],
             5..9 => (0..self.rng.usize(..30)).map(|_| self.rng.u8(..)).collect(),

@@ -7,8 +7,8 @@ use crate::{Command, Operation, Position};
 
 const GROUP: GroupId = GroupId(3);
 
-/// Returns a machine with two sessions, twelve results and as many keys in one slot.
-fn machine() -> Machine {
+/// Returns a machine with two sessions, twelve cached results, and twelve keys in one slot.
+fn sample_machine() -> Machine {
     let served = [Slot::of_key(b"{tag}")].into_iter().collect();
     let mut machine = Machine::new(GROUP, &served);
     machine.begin_entry(Index(5), Term(2), WallTime(77));
@@ -25,9 +25,8 @@ fn machine() -> Machine {
     machine
 }
 
-/// Returns the test machine's snapshot as a single chunk.
 fn snapshot_bytes() -> Vec<u8> {
-    machine().snapshot().next_chunk(1 << 16).expect("there is a state")
+    sample_machine().snapshot().next_chunk(1 << 16).expect("there is a state")
 }
 
 fn restore(pieces: &[&[u8]]) -> Result<Machine, RestoreError> {
@@ -46,7 +45,7 @@ fn error_of(pieces: &[&[u8]]) -> RestoreError {
 fn complete_snapshot_restores_and_truncated_ones_fail() {
     let state = snapshot_bytes();
     let hash = restore(&[&state]).map(|machine| machine.state_hash());
-    assert_eq!(hash, Ok(machine().state_hash()));
+    assert_eq!(hash, Ok(sample_machine().state_hash()));
     for cut in 0..state.len() {
         let error = error_of(&[&state[..cut]]);
         assert!(matches!(error, RestoreError::Incomplete | RestoreError::Truncated), "{cut}");
@@ -64,33 +63,32 @@ fn a_flipped_bit_anywhere_is_found() {
     }
 }
 
-fn record(kind: u8, words: &[u64]) -> Vec<u8> {
+fn encode_record(kind: u8, words: &[u64]) -> Vec<u8> {
     let words = words.iter().flat_map(|word| word.to_le_bytes());
     [kind].into_iter().chain(words).collect()
 }
 
-/// Returns just the header record of a snapshot.
 fn bare_header() -> Vec<u8> {
     snapshot_bytes()[..48].to_vec()
 }
 
 /// Returns the header record, followed by a record that all slots are served.
-fn header() -> Vec<u8> {
+fn header_records() -> Vec<u8> {
     [bare_header(), served(0, 16_383)].concat()
 }
 
 fn result_record(sequence: u64, status: u8) -> Vec<u8> {
-    let mut bytes = record(kind::CACHED_RESULT, &[sequence, 0, 5]);
+    let mut bytes = encode_record(kind::CACHED_RESULT, &[sequence, 0, 5]);
     bytes.extend_from_slice(&[0, 0, 0, 0, status]);
     bytes
 }
 
-fn slot(number: u16) -> Vec<u8> {
-    [&[kind::SLOT][..], &number.to_le_bytes()].concat()
+fn slot_record(number: u16) -> Vec<u8> {
+    [&[kind::SLOT_RECORD][..], &number.to_le_bytes()].concat()
 }
 
 /// Encodes the record of a key with an empty value.
-fn entry(key: &[u8]) -> Vec<u8> {
+fn key_record(key: &[u8]) -> Vec<u8> {
     let length = u8::try_from(key.len()).expect("short");
     let lengths = [length, 0, 0, 0, 0, 0, 0, 0];
     [&[kind::KEY_ENTRY, 0][..], &lengths, &[1, 0, 0, 0, 0, 0, 0, 0], key].concat()
@@ -98,7 +96,7 @@ fn entry(key: &[u8]) -> Vec<u8> {
 
 /// Encodes an end record with the given counts and a hash of 0.
 fn end_record(sessions: u64, keys: u64) -> Vec<u8> {
-    record(kind::END, &[sessions, keys, 0])
+    encode_record(kind::END, &[sessions, keys, 0])
 }
 
 /// Asserts that the records are valid except for the final hash.
@@ -108,25 +106,25 @@ fn assert_ok(pieces: &[&[u8]]) {
 
 #[test]
 fn misplaced_records_are_rejected() {
-    let (header, end) = (header(), end_record(0, 0));
-    let session = record(kind::SESSION, &[8, 0, 1]);
+    let (header, end) = (header_records(), end_record(0, 0));
+    let session = encode_record(kind::SESSION_RECORD, &[8, 0, 1]);
     assert_ok(&[&header, &end]);
     let misplaced = |pieces: &[&[u8]], kind| {
         assert_eq!(error_of(pieces), RestoreError::MisplacedRecord(kind));
     };
-    misplaced(&[&session], kind::SESSION);
-    misplaced(&[&header, &header], kind::HEADER);
+    misplaced(&[&session], kind::SESSION_RECORD);
+    misplaced(&[&header, &header], kind::HEADER_RECORD);
     misplaced(&[&header, &result_record(1, 0)], kind::CACHED_RESULT);
-    misplaced(&[&header, &entry(b"")], kind::KEY_ENTRY);
-    misplaced(&[&header, &slot(0), &session], kind::SESSION);
-    misplaced(&[&header, &session, &slot(0), &result_record(1, 0)], kind::CACHED_RESULT);
+    misplaced(&[&header, &key_record(b"")], kind::KEY_ENTRY);
+    misplaced(&[&header, &slot_record(0), &session], kind::SESSION_RECORD);
+    misplaced(&[&header, &session, &slot_record(0), &result_record(1, 0)], kind::CACHED_RESULT);
     misplaced(&[&header, &end, &end], kind::END);
     assert_eq!(error_of(&[&header, &[15]]), RestoreError::UnknownRecord(15));
 }
 
 #[test]
 fn invalid_content_is_rejected_with_a_specific_error() {
-    let (header, session) = (header(), record(kind::SESSION, &[8, 0, 10]));
+    let (header, session) = (header_records(), encode_record(kind::SESSION_RECORD, &[8, 0, 10]));
     let mut later = header.clone();
     later[1] = 6;
     assert_eq!(error_of(&[&later]), RestoreError::UnsupportedFormat(6));
@@ -145,20 +143,20 @@ fn invalid_content_is_rejected_with_a_specific_error() {
     }
     let twice = [&header[..], &session, &result_record(11, 0), &result_record(11, 0)];
     assert!(matches!(error_of(&twice), RestoreError::BadResult { .. }));
-    assert_eq!(error_of(&[&header, &slot(5), &slot(5)]), RestoreError::BadSlot(5));
-    assert_eq!(error_of(&[&header, &slot(16_384)]), RestoreError::BadSlot(16_384));
+    assert_eq!(error_of(&[&header, &slot_record(5), &slot_record(5)]), RestoreError::BadSlot(5));
+    assert_eq!(error_of(&[&header, &slot_record(16_384)]), RestoreError::BadSlot(16_384));
     let home = Slot::of_key(b"k").number();
-    let (bad, key) = (RestoreError::BadKey, entry(b"k"));
-    assert_eq!(error_of(&[&header, &slot(1), &key]), bad(Slot::new(1).expect("in range")));
-    assert_eq!(error_of(&[&header, &slot(home), &key, &key]), bad(Slot::of_key(b"k")));
+    let (bad, key) = (RestoreError::BadKey, key_record(b"k"));
+    assert_eq!(error_of(&[&header, &slot_record(1), &key]), bad(Slot::new(1).expect("in range")));
+    assert_eq!(error_of(&[&header, &slot_record(home), &key, &key]), bad(Slot::of_key(b"k")));
     let end = end_record(0, 1);
     assert_eq!(error_of(&[&header, &end]), RestoreError::BadCounts);
-    assert_ok(&[&header, &slot(home), &key, &end]);
+    assert_ok(&[&header, &slot_record(home), &key, &end]);
 }
 
 fn metadata_record(bytes: usize) -> Vec<u8> {
     let length = u32::try_from(bytes).expect("short").to_le_bytes();
-    [&[kind::METADATA][..], &length, &vec![7; bytes]].concat()
+    [&[kind::METADATA_RECORD][..], &length, &vec![7; bytes]].concat()
 }
 
 #[test]
@@ -176,9 +174,10 @@ fn metadata_must_be_split_canonically() {
     let more = [&[&header[..]], &most[..], &[&part]].concat();
     assert_eq!(error_of(&more), bad(ANNEX_MAX, 5));
     assert_eq!(error_of(&[&header, &part[..8]]), RestoreError::Truncated);
-    let misplaced = RestoreError::MisplacedRecord(kind::METADATA);
+    let misplaced = RestoreError::MisplacedRecord(kind::METADATA_RECORD);
     assert_eq!(error_of(&[&part]), misplaced);
-    for before in [served(1, 2), frozen(2, 5), record(kind::SESSION, &[8, 0, 1]), end] {
+    for before in [served(1, 2), frozen(2, 5), encode_record(kind::SESSION_RECORD, &[8, 0, 1]), end]
+    {
         assert_eq!(error_of(&[&header, &before, &part]), misplaced);
     }
 }
@@ -188,14 +187,14 @@ fn served(first: u16, last: u16) -> Vec<u8> {
 }
 
 fn frozen(number: u16, since: u64) -> Vec<u8> {
-    [&[kind::FROZEN][..], &number.to_le_bytes(), &since.to_le_bytes()].concat()
+    [&[kind::FROZEN_SLOT][..], &number.to_le_bytes(), &since.to_le_bytes()].concat()
 }
 
 fn importing(number: u16, flags: u8) -> Vec<u8> {
-    importing_at(number, 0, flags)
+    importing_record_at(number, 0, flags)
 }
 
-fn importing_at(number: u16, next: u64, flags: u8) -> Vec<u8> {
+fn importing_record_at(number: u16, next: u64, flags: u8) -> Vec<u8> {
     let (number, next) = (number.to_le_bytes(), next.to_le_bytes());
     [&[kind::IMPORTING][..], &number, &[0; 8], &next, &[0; 8], &[flags]].concat()
 }
@@ -214,24 +213,24 @@ fn each_slot_has_one_state() {
     assert_eq!(error_of(&[&header, &importing(2, 4)]), bad(2), "an unknown flag");
     assert_eq!(error_of(&[&header, &importing(16_384, 0)]), bad(16_384));
     assert_eq!(
-        error_of(&[&header, &importing_at(2, u64::MAX, 2)]),
+        error_of(&[&header, &importing_record_at(2, u64::MAX, 2)]),
         bad(2),
         "no piece could follow"
     );
     let misplaced = RestoreError::MisplacedRecord;
     assert_eq!(error_of(&[&header, &frozen(2, 5), &served(4, 9)]), misplaced(kind::SERVED_SLOTS));
-    let session = record(kind::SESSION, &[8, 0, 1]);
-    assert_eq!(error_of(&[&header, &session, &frozen(2, 5)]), misplaced(kind::FROZEN));
+    let session = encode_record(kind::SESSION_RECORD, &[8, 0, 1]);
+    assert_eq!(error_of(&[&header, &session, &frozen(2, 5)]), misplaced(kind::FROZEN_SLOT));
     let home = Slot::of_key(b"k").number();
-    assert_eq!(error_of(&[&header, &slot(home)]), bad(home), "a slot that is not here");
+    assert_eq!(error_of(&[&header, &slot_record(home)]), bad(home), "a slot that is not here");
     let key = end_record(0, 1);
-    assert_ok(&[&header, &frozen(home, 5), &slot(home), &entry(b"k"), &key]);
-    assert_ok(&[&header, &importing(home, 2), &slot(home), &entry(b"k"), &key]);
+    assert_ok(&[&header, &frozen(home, 5), &slot_record(home), &key_record(b"k"), &key]);
+    assert_ok(&[&header, &importing(home, 2), &slot_record(home), &key_record(b"k"), &key]);
 }
 
 #[test]
 fn older_format_is_rejected_with_its_version() {
-    let mut header = header();
+    let mut header = header_records();
     header[1] = 1;
     assert_eq!(error_of(&[&header]), RestoreError::UnsupportedFormat(1));
     let text = RestoreError::UnsupportedFormat(1).to_string();

@@ -6,17 +6,17 @@ fn result(number: i64) -> SavedResult {
     SavedResult { number, index: Index(9), position: 1, status: Status::Ok }
 }
 
-fn session(lowest: u64) -> Session {
+fn new_session(lowest: u64) -> Session {
     Session::new(SessionId(3), NOW, Sequence(lowest))
 }
 
-fn later(span: u64) -> WallTime {
+fn time_after(span: u64) -> WallTime {
     WallTime(NOW.0 + span)
 }
 
 #[test]
 fn sequences_below_the_window_are_forgotten_and_above_it_refused() {
-    let mut session = session(5);
+    let mut session = new_session(5);
     let recall = |session: &Session, at| session.look_up(Sequence(at));
     assert!(matches!(recall(&session, 0), Lookup::Forgotten));
     assert!(matches!(recall(&session, 4), Lookup::Forgotten));
@@ -33,7 +33,7 @@ fn sequences_below_the_window_are_forgotten_and_above_it_refused() {
 
 #[test]
 fn results_are_found_whatever_the_order_they_came_in() {
-    let mut session = session(1);
+    let mut session = new_session(1);
     for sequence in [3, 1, 7, 2] {
         session.cache_result(Sequence(sequence), result(i64::try_from(sequence).expect("small")));
     }
@@ -50,7 +50,7 @@ fn results_are_found_whatever_the_order_they_came_in() {
 
 #[test]
 fn window_start_never_decreases_and_may_skip_all_results() {
-    let mut session = session(1);
+    let mut session = new_session(1);
     session.cache_result(Sequence(4), result(4));
     session.begin_batch(Sequence(4), NOW);
     session.begin_batch(Sequence(2), NOW);
@@ -64,14 +64,14 @@ fn window_start_never_decreases_and_may_skip_all_results() {
 #[test]
 #[should_panic(expected = "executed twice")]
 fn a_second_execution_is_a_bug() {
-    let mut session = session(1);
+    let mut session = new_session(1);
     session.cache_result(Sequence(2), result(1));
     session.cache_result(Sequence(2), result(1));
 }
 
 #[test]
 fn capacity_is_released_after_a_load_spike() {
-    let mut session = session(1);
+    let mut session = new_session(1);
     for sequence in 1..=SESSION_WINDOW_MAX {
         session.cache_result(Sequence(sequence), result(0));
     }
@@ -87,11 +87,11 @@ fn a_full_table_takes_a_session_once_others_are_idle() {
         assert_eq!(sessions.open(SessionId(id), None, NOW), Ok(()));
     }
     let next = SessionId(SESSIONS_MAX as u64);
-    assert_eq!(sessions.open(next, None, later(SESSION_IDLE_MAX.0)), Err(SessionError::Full));
+    assert_eq!(sessions.open(next, None, time_after(SESSION_IDLE_MAX.0)), Err(SessionError::Full));
 
-    let used = sessions.begin_batch(SessionId(7), Sequence(1), later(5)).map(|_| ());
+    let used = sessions.begin_batch(SessionId(7), Sequence(1), time_after(5)).map(|_| ());
     assert_eq!(used, Ok(()));
-    assert_eq!(sessions.open(next, None, later(SESSION_IDLE_MAX.0 + 1)), Ok(()));
+    assert_eq!(sessions.open(next, None, time_after(SESSION_IDLE_MAX.0 + 1)), Ok(()));
     let open: Vec<u64> = sessions.list.iter().map(|(id, _)| id.0).collect();
     assert_eq!(open, [7, next.0]);
     let expired = sessions.begin_batch(SessionId(8), Sequence(1), NOW).map(|_| ());

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{Settings, Toggle};
 use crate::binding::{Table, Value};
-use crate::native::{Fault, Meter, Result};
+use crate::native::{Error, Meter, Result};
 use crate::number;
 
 pub(super) fn decode<'a>(
@@ -18,7 +18,7 @@ pub(super) fn decode<'a>(
     meter.charge(text.len(), 0)?;
     let mut parser =
         Parser { meter, settings, text, offset: 0, token_offset: 0, open_tables: Vec::new() };
-    let mut token = parser.token()?;
+    let mut token = parser.next_token()?;
     loop {
         let mut step = parser.begin_value(token)?;
         token = loop {
@@ -33,7 +33,6 @@ pub(super) fn decode<'a>(
     }
 }
 
-/// The byte that represents the end of the input.
 const EOF: u8 = 0;
 
 #[derive(Clone, Copy)]
@@ -80,8 +79,8 @@ impl<'a> Parser<'a, '_> {
             )
             .into());
         }
-        let table = self.meter.table()?;
-        match (bracket, self.token()?) {
+        let table = self.meter.new_table()?;
+        match (bracket, self.next_token()?) {
             (b'[', Token::Punctuation(b']')) | (b'{', Token::Punctuation(b'}')) => {
                 Ok(ParseStep::Complete(Value::Table(table)))
             }
@@ -89,17 +88,17 @@ impl<'a> Parser<'a, '_> {
                 self.open_tables.push(OpenTable::Array(table, 1));
                 Ok(ParseStep::BeginValue(first))
             }
-            (_, key) => self.member(table, key),
+            (_, key) => self.begin_member(table, key),
         }
     }
 
-    fn member(&mut self, table: Table<'a>, key: Token<'a>) -> Result<ParseStep<'a>> {
+    fn begin_member(&mut self, table: Table<'a>, key: Token<'a>) -> Result<ParseStep<'a>> {
         let Token::Scalar(key @ Value::String(_)) = key else {
             return Err(self.unexpected("object key string", &key));
         };
         self.expect(b':', "colon")?;
         self.open_tables.push(OpenTable::Object(table, key));
-        self.token().map(ParseStep::BeginValue)
+        self.next_token().map(ParseStep::BeginValue)
     }
 
     fn add_to_parent(&mut self, parent: OpenTable<'a>, value: Value<'a>) -> Result<ParseStep<'a>> {
@@ -110,34 +109,34 @@ impl<'a> Parser<'a, '_> {
                     return Ok(ParseStep::Complete(Value::Table(table)));
                 }
                 self.open_tables.push(OpenTable::Array(table, index + 1));
-                self.token().map(ParseStep::BeginValue)
+                self.next_token().map(ParseStep::BeginValue)
             }
             OpenTable::Object(table, key) => {
                 self.meter.set(table, key, value)?;
                 if self.read_comma_or_close(b'}', "comma or object end")? {
                     return Ok(ParseStep::Complete(Value::Table(table)));
                 }
-                let key = self.token()?;
-                self.member(table, key)
+                let key = self.next_token()?;
+                self.begin_member(table, key)
             }
         }
     }
 
     fn read_comma_or_close(&mut self, bracket: u8, expected: &str) -> Result<bool> {
-        match self.token()? {
+        match self.next_token()? {
             Token::Punctuation(mark) if mark == bracket || mark == b',' => Ok(mark == bracket),
             other => Err(self.unexpected(expected, &other)),
         }
     }
 
     fn expect(&mut self, wanted: u8, expected: &str) -> Result<()> {
-        match self.token()? {
+        match self.next_token()? {
             Token::Punctuation(mark) if mark == wanted => Ok(()),
             other => Err(self.unexpected(expected, &other)),
         }
     }
 
-    fn token(&mut self) -> Result<Token<'a>> {
+    fn next_token(&mut self) -> Result<Token<'a>> {
         self.meter.charge(5, 0)?;
         while matches!(self.peek(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.offset += 1;
@@ -147,14 +146,14 @@ impl<'a> Parser<'a, '_> {
         let (token, size) = match self.peek(0) {
             EOF => (Token::Punctuation(EOF), 0),
             mark @ (b'{' | b'}' | b'[' | b']' | b',' | b':') => (Token::Punctuation(mark), 1),
-            b'"' => match self.string() {
+            b'"' => match self.parse_string() {
                 Ok(text) => (Token::Scalar(self.meter.new_string(text)?), 1),
                 Err(reason) => (Token::Invalid(reason), 0),
             },
             _ if rest.starts_with(b"true") => (Token::Scalar(Value::Boolean(true)), 4),
             _ if rest.starts_with(b"false") => (Token::Scalar(Value::Boolean(false)), 5),
             _ if rest.starts_with(b"null") => (Token::Scalar(Value::Null), 4),
-            _ => match numeral(rest, self.settings.decode_invalid == Toggle::On) {
+            _ => match parse_number(rest, self.settings.decode_invalid == Toggle::On) {
                 Ok((number, size)) => {
                     self.meter.charge(number::parse_cost(size), 0)?;
                     (Token::Scalar(Value::Number(number)), size)
@@ -167,7 +166,7 @@ impl<'a> Parser<'a, '_> {
     }
 
     /// Parses a string, leaving the position at its closing quote or at the error.
-    fn string(&mut self) -> std::result::Result<Cow<'a, [u8]>, &'static str> {
+    fn parse_string(&mut self) -> std::result::Result<Cow<'a, [u8]>, &'static str> {
         let mut text = Vec::new();
         self.offset += 1;
         loop {
@@ -185,7 +184,7 @@ impl<'a> Parser<'a, '_> {
                 (_, b'u') => {
                     let units = [self.offset, self.offset + 6]
                         .into_iter()
-                        .map_while(|at| self.code_unit(at));
+                        .map_while(|at| self.parse_unicode_escape(at));
                     let Some(Ok(character)) = char::decode_utf16(units).next() else {
                         return Err("invalid unicode escape code");
                     };
@@ -201,7 +200,7 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
-    fn code_unit(&self, at: usize) -> Option<u16> {
+    fn parse_unicode_escape(&self, at: usize) -> Option<u16> {
         let digits = self.text.get(at..at + 6)?.strip_prefix(b"\\u")?;
         let mut unit = [0; 2];
         base16ct::mixed::decode(digits, &mut unit).ok()?;
@@ -212,7 +211,7 @@ impl<'a> Parser<'a, '_> {
         self.text.get(self.offset + ahead).copied().unwrap_or(EOF)
     }
 
-    fn unexpected(&self, expected: &str, token: &Token) -> Fault {
+    fn unexpected(&self, expected: &str, token: &Token) -> Error {
         let found = match token {
             Token::Punctuation(b'{') => "T_OBJ_BEGIN",
             Token::Punctuation(b'}') => "T_OBJ_END",
@@ -234,7 +233,7 @@ impl<'a> Parser<'a, '_> {
 }
 
 /// Parses a number. The optional extensions are a plus sign, leading zeros, hexadecimal numbers, infinity and NaN.
-fn numeral(
+fn parse_number(
     text: &[u8],
     allows_extensions: bool,
 ) -> std::result::Result<(f64, usize), &'static str> {
@@ -244,7 +243,7 @@ fn numeral(
     let is_extension = matches!(unsigned, [b'+', ..] | [b'0', b'x' | b'X' | b'0'..=b'9', ..])
         || unsigned.get(..3).is_some_and(is_word);
     if matches!(text, [b'-' | b'0'..=b'9', ..]) || (is_extension && allows_extensions) {
-        number::scan(text).filter(|_| allows_extensions || !is_extension).ok_or("invalid number")
+        number::strtod(text).filter(|_| allows_extensions || !is_extension).ok_or("invalid number")
     } else {
         Err("invalid token")
     }

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::{Settings, Toggle};
 use crate::binding::{Table, Value};
-use crate::native::{Fault, Meter, Result};
+use crate::native::{Error, Meter, Result};
 use crate::number;
 
 pub(super) fn encode<'a>(
@@ -14,19 +14,19 @@ pub(super) fn encode<'a>(
 ) -> Result<Value<'a>> {
     let mut encoder =
         Encoder { meter, settings, out: Vec::with_capacity(128), open_tables: Vec::new() };
-    encoder.value(value)?;
+    encoder.write_value(value)?;
     while let Some(open) = encoder.open_tables.last_mut() {
         match open {
             OpenTable::Array(table, indices) => match indices.next() {
                 Some(index) => {
-                    let value = meter.element(*table, index)?;
-                    encoder.member(None, value)?;
+                    let value = meter.get_element(*table, index)?;
+                    encoder.write_member(None, value)?;
                 }
-                None => encoder.close(b']'),
+                None => encoder.close_table(b']'),
             },
             OpenTable::Object(entries) => match entries.next() {
-                Some((key, value)) => encoder.member(Some(key), value)?,
-                None => encoder.close(b'}'),
+                Some((key, value)) => encoder.write_member(Some(key), value)?,
+                None => encoder.close_table(b'}'),
             },
         }
     }
@@ -47,33 +47,35 @@ struct Encoder<'a, 's> {
 }
 
 impl<'a> Encoder<'a, '_> {
-    fn member(&mut self, key: Option<Value>, value: Value<'a>) -> Result<()> {
+    fn write_member(&mut self, key: Option<Value>, value: Value<'a>) -> Result<()> {
         if !matches!(self.out.last(), Some(b'[' | b'{')) {
             self.out.push(b',');
         }
         if let Some(key) = key {
-            self.key(key)?;
+            self.write_key(key)?;
             self.out.push(b':');
         }
-        self.value(value)
+        self.write_value(value)
     }
 
-    fn key(&mut self, key: Value) -> Result<()> {
+    fn write_key(&mut self, key: Value) -> Result<()> {
         if let Value::String(text) = key {
-            return self.string(text.bytes());
+            return self.write_string(text.bytes());
         }
         let unsupported = || error(key.type_name(), "table key must be a number or string");
-        self.string(self.numeral(number::as_number(key).ok_or_else(unsupported)?)?.as_bytes())
+        self.write_string(
+            self.format_number(number::as_number(key).ok_or_else(unsupported)?)?.as_bytes(),
+        )
     }
 
-    fn value(&mut self, value: Value<'a>) -> Result<()> {
+    fn write_value(&mut self, value: Value<'a>) -> Result<()> {
         let text = match value {
-            Value::String(text) => return self.string(text.bytes()),
+            Value::String(text) => return self.write_string(text.bytes()),
             Value::Table(table) => return self.begin_table(table),
             Value::Nil | Value::Null => "null",
             Value::Boolean(true) => "true",
             Value::Boolean(false) => "false",
-            _ => &self.numeral(
+            _ => &self.format_number(
                 number::as_number(value)
                     .ok_or_else(|| error(value.type_name(), "type not supported"))?,
             )?,
@@ -86,7 +88,7 @@ impl<'a> Encoder<'a, '_> {
         if depth > settings.encode_depth_max {
             return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
         }
-        let entries = self.meter.entries(table)?;
+        let entries = self.meter.table_entries(table)?;
         let last = number::max_array_index(&entries).unwrap_or(0);
         let is_sparse = settings.sparse_ratio > 0
             && last > settings.sparse_safe.max(entries.len() * settings.sparse_ratio);
@@ -103,16 +105,16 @@ impl<'a> Encoder<'a, '_> {
         Ok(())
     }
 
-    fn close(&mut self, bracket: u8) {
+    fn close_table(&mut self, bracket: u8) {
         self.open_tables.pop();
         self.out.push(bracket);
     }
 
-    fn numeral(&self, number: f64) -> Result<String> {
+    fn format_number(&self, number: f64) -> Result<String> {
         let precision = self.settings.precision;
         // With reduced precision, integers also take the slow formatting path, so they are charged like fractions.
         self.meter.charge(
-            number::format_cost(if precision < number::PRECISION { 0.5 } else { number }),
+            number::format_cost(if precision < number::SIGNIFICANT_DIGITS { 0.5 } else { number }),
             0,
         )?;
         match self.settings.encode_invalid {
@@ -122,7 +124,7 @@ impl<'a> Encoder<'a, '_> {
         }
     }
 
-    fn string(&mut self, text: &[u8]) -> Result<()> {
+    fn write_string(&mut self, text: &[u8]) -> Result<()> {
         self.meter.charge(10 + text.len() / 2, text.len())?;
         self.out.push(b'"');
         for &byte in text {
@@ -141,6 +143,6 @@ impl<'a> Encoder<'a, '_> {
     }
 }
 
-fn error(kind: &str, reason: &str) -> Fault {
+fn error(kind: &str, reason: &str) -> Error {
     format!("Cannot serialise {kind}: {reason}").into()
 }

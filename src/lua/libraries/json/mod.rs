@@ -3,21 +3,21 @@
 mod decode;
 mod encode;
 
-use super::{LibraryKind, LibraryState, Natives, install};
+use super::{FunctionTable, LibraryKind, LibraryState, install};
 use crate::binding::{Value, meter};
-use crate::native::{Arguments, Fault, Result, check_argument};
+use crate::native::{Arguments, Error, Result, check_argument};
 use crate::number;
 
-pub(super) const NATIVES: Natives = &[
+pub(super) const FUNCTIONS: FunctionTable = &[
     ("encode", |run, args| {
         check_argument(args.values.len() == 1, 0, "expected 1 argument")?;
         Ok(args.set_result(encode::encode(args.meter, settings(run), args.get(0))?))
     }),
     ("decode", |run, args| {
         check_argument(args.values.len() == 1, 0, "expected 1 argument")?;
-        Ok(args.set_result(decode::decode(args.meter, settings(run), args.text(0)?)?))
+        Ok(args.set_result(decode::decode(args.meter, settings(run), args.string_at(0)?)?))
     }),
-    ("encode_sparse_array", sparse_array),
+    ("encode_sparse_array", configure_sparse_array),
     ("encode_max_depth", |run, args| {
         single_integer_option(args, &mut settings(run).encode_depth_max, INT_MAX)
     }),
@@ -25,14 +25,16 @@ pub(super) const NATIVES: Natives = &[
         single_integer_option(args, &mut settings(run).decode_depth_max, INT_MAX)
     }),
     ("encode_number_precision", |run, args| {
-        single_integer_option(args, &mut settings(run).precision, number::PRECISION)
+        single_integer_option(args, &mut settings(run).precision, number::SIGNIFICANT_DIGITS)
     }),
-    ("encode_keep_buffer", |run, args| one_toggle(args, &mut settings(run).keep_buffer, false)),
+    ("encode_keep_buffer", |run, args| {
+        single_toggle_option(args, &mut settings(run).keep_buffer, false)
+    }),
     ("encode_invalid_numbers", |run, args| {
-        one_toggle(args, &mut settings(run).encode_invalid, true)
+        single_toggle_option(args, &mut settings(run).encode_invalid, true)
     }),
     ("decode_invalid_numbers", |run, args| {
-        one_toggle(args, &mut settings(run).decode_invalid, false)
+        single_toggle_option(args, &mut settings(run).decode_invalid, false)
     }),
     ("new", new),
 ];
@@ -62,13 +64,13 @@ pub(super) struct Settings {
     decode_invalid: Toggle,
 }
 
-const DEFAULTS: Settings = Settings {
+const DEFAULT_SETTINGS: Settings = Settings {
     sparse_convert: Toggle::Off,
     sparse_ratio: 2,
     sparse_safe: 10,
     encode_depth_max: 1000,
     decode_depth_max: 1000,
-    precision: number::PRECISION,
+    precision: number::SIGNIFICANT_DIGITS,
     keep_buffer: Toggle::On,
     encode_invalid: Toggle::Off,
     decode_invalid: Toggle::On,
@@ -76,21 +78,21 @@ const DEFAULTS: Settings = Settings {
 
 fn settings<'a>(run: &'a mut LibraryState) -> &'a mut Settings {
     if run.json_settings.is_empty() {
-        run.json_settings.push(DEFAULTS);
+        run.json_settings.push(DEFAULT_SETTINGS);
     }
     &mut run.json_settings[run.json_instance]
 }
 
 fn new(run: &mut LibraryState, args: Arguments) -> Result {
     args.meter.charge(1000, 2048)?;
-    let (table, instance) = (args.meter.table()?, run.json_settings.len().max(1));
-    run.json_settings.resize_with(instance + 1, || DEFAULTS);
+    let (table, instance) = (args.meter.new_table()?, run.json_settings.len().max(1));
+    run.json_settings.resize_with(instance + 1, || DEFAULT_SETTINGS);
     meter::charge_lookup();
     install(args.meter.heap, table, LibraryKind::Json, instance);
     Ok(args.set_result(Value::Table(table)))
 }
 
-fn sparse_array(run: &mut LibraryState, args: Arguments) -> Result {
+fn configure_sparse_array(run: &mut LibraryState, args: Arguments) -> Result {
     check_argument_count(args, 3)?;
     let settings = settings(run);
     Ok(args.meter.push_results([
@@ -105,7 +107,7 @@ fn single_integer_option(args: Arguments, setting: &mut usize, max: usize) -> Re
     Ok(args.set_result(update_integer(args, 0, setting, 1, max)?))
 }
 
-fn one_toggle(args: Arguments, setting: &mut Toggle, allows_null: bool) -> Result {
+fn single_toggle_option(args: Arguments, setting: &mut Toggle, allows_null: bool) -> Result {
     check_argument_count(args, 1)?;
     Ok(args.set_result(toggle(args, setting, allows_null)?))
 }
@@ -123,12 +125,12 @@ fn update_integer<'a>(
     max: usize,
 ) -> Result<Value<'a>> {
     if !args.get(index).is_nil() {
-        let value = args.int(index)?.try_into().ok().filter(|value| (min..=max).contains(value));
+        let value = args.int_at(index)?.try_into().ok().filter(|value| (min..=max).contains(value));
         *setting = value.ok_or_else(|| {
-            Fault::Argument(0, format!("expected integer between {min} and {max}"))
+            Error::Argument(0, format!("expected integer between {min} and {max}"))
         })?;
     }
-    Ok(number::from_count(*setting))
+    Ok(number::count_to_value(*setting))
 }
 
 fn toggle<'a>(args: Arguments<'a>, setting: &mut Toggle, allows_null: bool) -> Result<Value<'a>> {
@@ -136,13 +138,13 @@ fn toggle<'a>(args: Arguments<'a>, setting: &mut Toggle, allows_null: bool) -> R
         Value::Nil => *setting,
         Value::Boolean(false) => Toggle::Off,
         Value::Boolean(true) => Toggle::On,
-        _ => match args.text(0)? {
+        _ => match args.string_at(0)? {
             b"off" => Toggle::Off,
             b"on" => Toggle::On,
             b"null" if allows_null => Toggle::Null,
             other => {
                 args.meter.charge_since_v5(2 * other.len())?;
-                return Err(Fault::Argument(
+                return Err(Error::Argument(
                     0,
                     format!("invalid option '{}'", String::from_utf8_lossy(other)),
                 ));

@@ -14,7 +14,7 @@ use crate::registry::tests::Disk;
 use crate::{Incarnations, Output, Peering, Settings};
 
 const NODES: usize = 5;
-const STEP: Micros = Micros::from_millis(20);
+const TIME_STEP: Micros = Micros::from_millis(20);
 /// The longest time between two connection attempts of a failure detector.
 const DIAL_INTERVAL_MAX: Micros = Micros::from_millis(2_100);
 
@@ -57,28 +57,28 @@ struct World {
     now: Time,
     machines: [Machine; NODES],
     founders: usize,
-    state: InitialState,
+    initial_state: InitialState,
     /// The cluster that has the data, once all nodes are in it.
-    original: Option<ClusterId>,
+    original_cluster: Option<ClusterId>,
     /// The two ends of each connection, by its number.
     sockets: Vec<[usize; 2]>,
     /// How often a node rejoined, founded a second cluster, started over, and stopped for a conflicting cluster.
     outcome_counts: [usize; 4],
 }
 
-fn id(at: usize) -> NodeId {
+fn node_id(at: usize) -> NodeId {
     NodeId(at as u64 + 1)
 }
 
-fn position(address: &str) -> usize {
+fn node_index(address: &str) -> usize {
     address[1..].parse::<usize>().unwrap() - 1
 }
 
-fn map(nodes: usize) -> Rc<ShardMap> {
+fn test_map(nodes: usize) -> Rc<ShardMap> {
     let info = |at| NodeInfo {
-        id: id(at),
+        id: node_id(at),
         client_address: format!("c{at}"),
-        peer_address: id(at).to_string(),
+        peer_address: node_id(at).to_string(),
     };
     Rc::new(ShardMap::initial((0..nodes).map(info).collect(), 1).unwrap())
 }
@@ -93,17 +93,19 @@ impl World {
         let machine = &mut self.machines[at];
         (machine.reachable_for, machine.was_out_of_reach) = (Micros(0), false);
         machine.process = match &machine.directory {
-            None => Process::Starting(blank(id(at), count as u64, self.state, self.now)),
+            None => {
+                Process::Starting(new_node(node_id(at), count as u64, self.initial_state, self.now))
+            }
             Some(directory) if directory.has_rival => Process::Down,
             Some(directory) => {
                 let settings = Settings {
                     cluster: directory.cluster,
-                    founding: directory.is_founder.then_some(Founding {
+                    founding_config: directory.is_founder.then_some(FoundingConfig {
                         founders: hash,
                         groups: None,
-                        state: self.state,
+                        state: self.initial_state,
                     }),
-                    node: id(at),
+                    node: node_id(at),
                     incarnation: directory.incarnation,
                     core: CoreId(0),
                     smp: 1,
@@ -112,9 +114,10 @@ impl World {
                     plain_address: None,
                     encode_map: |_| vec![7],
                 };
-                let nodes = if self.original == Some(directory.cluster) { NODES } else { count };
+                let nodes =
+                    if self.original_cluster == Some(directory.cluster) { NODES } else { count };
                 let met = Incarnations::parse(&directory.peers.text).unwrap();
-                Process::Running(Box::new(Peering::new(self.now, settings, map(nodes), met)))
+                Process::Running(Box::new(Peering::new(self.now, settings, test_map(nodes), met)))
             }
         };
     }
@@ -127,13 +130,13 @@ impl World {
         }
     }
 
-    fn format(&mut self, at: usize, cluster: ClusterId, is_founder: bool) {
+    fn format_directory(&mut self, at: usize, cluster: ClusterId, is_founder: bool) {
         let (incarnation, peers) = (Incarnation(self.random.u64(1..)), Disk::default());
         self.machines[at].directory = Some(Directory {
             cluster,
             incarnation,
             is_founder,
-            is_original: self.original.is_none(),
+            is_original: self.original_cluster.is_none(),
             is_new: true,
             has_rival: false,
             peers,
@@ -148,8 +151,8 @@ impl World {
     }
 
     fn run(&mut self, millis: u64) {
-        for _ in 0..Micros::from_millis(millis).0 / STEP.0 {
-            self.now = self.now + STEP;
+        for _ in 0..Micros::from_millis(millis).0 / TIME_STEP.0 {
+            self.now = self.now + TIME_STEP;
             for at in 0..NODES {
                 if !self.machines[at].is_paused {
                     self.tick(at);
@@ -158,7 +161,7 @@ impl World {
             while let Some((at, output)) =
                 (0..NODES).find_map(|at| Some((at, self.peering(at)?.poll()?)))
             {
-                self.perform(at, output);
+                self.handle_output(at, output);
             }
             self.check_invariants();
         }
@@ -179,7 +182,7 @@ impl World {
             Process::Starting(bootstrap) => bootstrap.tick(now),
         };
         let ask = |(address, hello): (String, PeerHello)| {
-            (hello.wanted_node, self.inquire([at, position(&address)], &hello), address)
+            (hello.wanted_node, self.handshake([at, node_index(&address)], &hello), address)
         };
         let replies: Vec<_> = inquiries.into_iter().map(ask).collect();
         let Process::Starting(bootstrap) = &mut self.machines[at].process else { unreachable!() };
@@ -189,26 +192,30 @@ impl World {
         match bootstrap.decision().unwrap() {
             None => {}
             Some(StartMode::Founder) => {
-                if self.original.is_some() {
+                if self.original_cluster.is_some() {
                     assert!(
                         self.machines[at].was_out_of_reach,
                         "it founds within reach of its cluster"
                     );
-                    assert_eq!(self.state, InitialState::Auto, "founding is forbidden");
+                    assert_eq!(self.initial_state, InitialState::Auto, "founding is forbidden");
                     self.outcome_counts[1] += 1;
                 }
                 let cluster = self.founders_hash().random_id(1, self.random.u32(..));
-                self.format(at, cluster, true);
+                self.format_directory(at, cluster, true);
             }
-            Some(StartMode::FirstStart(cluster)) => self.format(at, cluster, true),
+            Some(StartMode::FirstStart(cluster)) => self.format_directory(at, cluster, true),
             Some(StartMode::Member(cluster, _)) => {
                 self.outcome_counts[0] += 1;
-                self.format(at, cluster, false);
+                self.format_directory(at, cluster, false);
             }
         }
     }
 
-    fn inquire(&mut self, ends @ [_, to]: [usize; 2], hello: &PeerHello) -> Option<PeerHelloReply> {
+    fn handshake(
+        &mut self,
+        ends @ [_, to]: [usize; 2],
+        hello: &PeerHello,
+    ) -> Option<PeerHelloReply> {
         self.peering(to)?;
         let (socket, mut bytes) = (self.connect(ends)?, Vec::new());
         hello.encode(&mut bytes);
@@ -219,13 +226,13 @@ impl World {
                     let bytes = AlignedBuf::copy_of(&bytes);
                     return PeerHelloReply::parse(&trusted_frames(&bytes).next()?).ok();
                 }
-                output => self.perform(to, output),
+                output => self.handle_output(to, output),
             }
         }
         None
     }
 
-    /// Opens a connection. Returns its number, unless nothing gets through.
+    /// Opens a connection and returns its socket ID; `None` if the two nodes cannot reach each other.
     fn connect(&mut self, ends @ [_, to]: [usize; 2]) -> Option<u32> {
         let (now, socket) = (self.now, u32::try_from(self.sockets.len()).unwrap());
         self.sockets.push(ends);
@@ -249,7 +256,7 @@ impl World {
         }
     }
 
-    fn perform(&mut self, from: usize, output: Output<u32>) {
+    fn handle_output(&mut self, from: usize, output: Output<u32>) {
         let now = self.now;
         let other_end = |socket: u32| {
             let ends @ [one, other] = self.sockets[socket as usize];
@@ -260,7 +267,7 @@ impl World {
                 let socket = u32::try_from(self.sockets.len()).unwrap();
                 // A connection attempt to an unreachable node is either refused at once or never answered.
                 let seems_open =
-                    self.connect([from, position(&address)]).is_some() || self.random.bool();
+                    self.connect([from, node_index(&address)]).is_some() || self.random.bool();
                 self.peering(from).unwrap().handle_dial(now, dial, seems_open.then_some(socket));
             }
             Output::Send(socket, bytes) if let Some(to) = other_end(socket) => {
@@ -293,12 +300,12 @@ impl World {
     }
 
     fn check_invariants(&mut self) {
-        let Some(first) = self.original else { return };
+        let Some(first) = self.original_cluster else { return };
         for at in 0..self.founders {
             let is_reachable = (self.founders..NODES).any(|joined| self.is_connected([at, joined]));
             let machine = &mut self.machines[at];
             machine.reachable_for =
-                Micros(if is_reachable { machine.reachable_for.0 + STEP.0 } else { 0 });
+                Micros(if is_reachable { machine.reachable_for.0 + TIME_STEP.0 } else { 0 });
             machine.was_out_of_reach |= !is_reachable;
             let is_astray =
                 machine.directory.as_ref().is_some_and(|it| it.cluster != first && it.is_founder);
@@ -331,13 +338,13 @@ impl World {
         let cluster = self.clusters()[0].expect("the first node has founded");
         assert_eq!(self.clusters()[..self.founders], vec![Some(cluster); self.founders]);
         assert_ne!(cluster, self.founders_hash().derived_id(1));
-        self.original = Some(cluster);
+        self.original_cluster = Some(cluster);
         for at in 0..self.founders {
             let directory = self.machines[at].directory.as_ref().unwrap();
             assert!(directory.is_founder, "a first start was taken for a lost disk");
             self.start(at);
         }
-        (self.founders..NODES).for_each(|at| self.format(at, cluster, false));
+        (self.founders..NODES).for_each(|at| self.format_directory(at, cluster, false));
         self.run(1_000);
     }
 
@@ -382,7 +389,7 @@ impl World {
         for _ in 0..3 {
             for at in 0..NODES {
                 let is_astray =
-                    |it: &Directory| !it.is_founder && Some(it.cluster) != self.original;
+                    |it: &Directory| !it.is_founder && Some(it.cluster) != self.original_cluster;
                 if self.machines[at].directory.as_ref().is_some_and(is_astray) {
                     self.wipe(at);
                 } else if matches!(self.machines[at].process, Process::Down) {
@@ -405,14 +412,14 @@ fn a_wiped_founder_serves_no_second_cluster_while_reachable() {
             now: Time(0),
             machines: Default::default(),
             founders: if seed % 2 == 0 { 1 } else { 3 },
-            state: InitialState::Auto,
-            original: None,
+            initial_state: InitialState::Auto,
+            original_cluster: None,
             sockets: Vec::new(),
             outcome_counts: seen,
         };
         world.form_cluster();
         if seed % 5 == 0 {
-            world.state = InitialState::Existing;
+            world.initial_state = InitialState::Existing;
         }
         for _ in 0..20 {
             world.inject_fault();
@@ -420,7 +427,7 @@ fn a_wiped_founder_serves_no_second_cluster_while_reachable() {
             world.run(millis);
         }
         world.heal();
-        assert_eq!(world.clusters(), [world.original; NODES]);
+        assert_eq!(world.clusters(), [world.original_cluster; NODES]);
         seen = world.outcome_counts;
     }
     assert!(seen.iter().all(|&count| count >= 10), "a case is too rare: {seen:?}");

@@ -13,8 +13,8 @@ use sunstar_base::{ClusterId, ClusterVersion, NodeId};
 use super::*;
 use crate::{BackupName, Criteria, StoredBackup};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-const PARTS: u64 = 3;
+const NODE_IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const FILES_PER_BACKUP: u64 = 3;
 const OWN_CLUSTER: ClusterId = ClusterId(1);
 const OTHER_CLUSTER: ClusterId = ClusterId(2);
 
@@ -67,7 +67,6 @@ struct World {
     unreadable_backup: Option<String>,
     /// The source of a restore that was interrupted.
     restore_source: Option<String>,
-    /// The number of times that `restore_source` has changed.
     restore_changes: u64,
 }
 
@@ -88,7 +87,7 @@ impl Backup {
     }
 
     fn is_intact(&self) -> bool {
-        !self.is_corrupt && (0..=3).any(|disk| self.parts_on(disk) == PARTS)
+        !self.is_corrupt && (0..=3).any(|disk| self.parts_on(disk) == FILES_PER_BACKUP)
     }
 }
 
@@ -138,7 +137,7 @@ impl World {
     /// Applies `change` with the checks of both the shard master's leader and its replicas.
     fn apply(&mut self, change: &CatalogueChange) {
         self.now_ms += 1;
-        if self.version.rules().guards_backups() || self.catalogue.accepts(change) {
+        if self.version.rules().guards_backups() || self.catalogue.accepts_change(change) {
             self.catalogue.apply(change, self.now_ms, self.version);
         }
         for entry in &self.catalogue.backups {
@@ -176,14 +175,14 @@ impl World {
     }
 
     fn run_random_node(&mut self) {
-        let (node, takes) = (NODES[self.rng.usize(..3)], self.rng.u8(..4) > 0);
+        let (node, takes) = (NODE_IDS[self.rng.usize(..3)], self.rng.u8(..4) > 0);
         if let Err(setback) = self.run_node(node, takes) {
             self.events.extend(setback.cause.split_once(' ').map(|it| it.1.to_owned()));
         }
     }
 
     fn maybe_inject_fault(&mut self) {
-        let node = NODES[self.rng.usize(..3)];
+        let node = NODE_IDS[self.rng.usize(..3)];
         match self.rng.u32(..1_000) {
             0..25 => self.run_random_node(),
             25..45 if !self.delayed_changes.is_empty() => {
@@ -217,18 +216,18 @@ impl World {
 
     fn add_backup(&mut self, root: &str, run: Backup) -> String {
         let location =
-            BackupName::after(&[], "2026-01-01T00:00:00.000Z", self.rng.u32(..)).path_in(root);
+            BackupName::next_after(&[], "2026-01-01T00:00:00.000Z", self.rng.u32(..)).path_in(root);
         self.backups.insert(location.clone(), Backup { id: self.backups.len() as u64, ..run });
         location
     }
 
     fn add_foreign_backup(&mut self) {
         let Some(Schedule { to, .. }) = self.catalogue.schedule.clone() else { return };
-        let parts = (0..self.rng.u64(1..=PARTS)).map(|it| (0, it)).collect();
+        let parts = (0..self.rng.u64(1..=FILES_PER_BACKUP)).map(|it| (0, it)).collect();
         self.add_backup(&to, Backup { cluster: OTHER_CLUSTER, parts, ..Backup::default() });
     }
 
-    /// Restores the newest sound backup on the share or in the bucket, and may be interrupted.
+    /// Simulates a possibly interrupted restore of the newest intact backup on the network share or in the bucket.
     fn restore(&mut self) {
         let mut present: Vec<_> = self.backups.iter().filter(|it| it.1.parts_on(0) > 0).collect();
         present.sort_by_key(|it| std::cmp::Reverse(it.1.id));
@@ -244,8 +243,9 @@ impl World {
             self.events.insert("is one of two clusters'".to_owned());
             Criteria { source: Some(OWN_CLUSTER), ..query }.candidates(&stored).unwrap()
         });
-        let is_whole =
-            |it: &String| self.backups[it].is_intact() && self.backups[it].parts_on(0) == PARTS;
+        let is_whole = |it: &String| {
+            self.backups[it].is_intact() && self.backups[it].parts_on(0) == FILES_PER_BACKUP
+        };
         let chosen = candidates.backups.iter().map(|it| it.location.clone()).find(is_whole);
         if earlier.as_ref().is_some_and(is_whole) {
             assert_eq!(chosen, earlier, "seed {seed}: a restore goes on with its backup");
@@ -345,19 +345,19 @@ impl BackupAccess for Worker<'_> {
     }
 
     fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
-        for number in 0..PARTS {
+        for number in 0..FILES_PER_BACKUP {
             let disk = self.begin_request()?;
             self.backup_mut(location).parts.insert((disk, number));
         }
         self.backup_mut(location).is_corrupt = self.world.restore_source.is_some()
             || self.world.has_faults && self.world.rng.u32(..15) == 0;
-        Ok((self.world.now_ms, PARTS))
+        Ok((self.world.now_ms, FILES_PER_BACKUP))
     }
 
     fn verify(&mut self, location: &str) -> Result<Option<String>, String> {
         let disk = self.begin_request()?;
         let run = self.backup_mut(location);
-        if run.is_corrupt || run.parts_on(disk) < PARTS {
+        if run.is_corrupt || run.parts_on(disk) < FILES_PER_BACKUP {
             return Ok(Some("it is damaged".to_owned()));
         }
         self.losses_seen = Some(self.world.loss_count);
@@ -374,7 +374,7 @@ impl BackupAccess for Worker<'_> {
     }
 
     fn delete(&mut self, location: &str) -> Result<(), String> {
-        for number in (0..PARTS).rev() {
+        for number in (0..FILES_PER_BACKUP).rev() {
             let disk = self.begin_request()?;
             self.check_superseded(location);
             self.backup_mut(location).parts.remove(&(disk, number));
@@ -403,7 +403,7 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
         (world.has_faults, world.unmounted) = (false, BTreeSet::new());
         world.restore_source = None;
         world.set_schedule("a", 2, 0);
-        for node in NODES {
+        for node in NODE_IDS {
             if let Err(setback) = world.run_node(node, true) {
                 assert!(
                     setback.misses_backups && storage != Storage::Bucket,
@@ -449,7 +449,7 @@ fn world_with_backups(storage: Storage, keep: u32, takers: &[u64]) -> World {
 fn an_unmounted_share_gets_no_backup_and_keeps_its_entries() {
     let mut world = world_with_backups(Storage::NetworkShare, 2, &[1, 1, 1]);
     let (before, node) = (world.catalogue.clone(), NodeId(2));
-    world.unmounted.extend(NODES);
+    world.unmounted.extend(NODE_IDS);
     assert!(world.run_node(NodeId(1), true).unwrap_err().misses_backups);
     let chores = Tasks { back_up: Some(String::new()), doubts_directory: true, ..Tasks::default() };
     let mut worker =
@@ -494,8 +494,8 @@ fn a_schedule_that_keeps_all_lists_only_the_newest() {
     let first = world.catalogue.backups[0].clone();
     for random in 1..KEPT_BACKUPS_MAX {
         let location =
-            BackupName::after(&[], "2026-01-02T00:00:00.000Z", random).path_in("s3://b/a");
-        let parts = (0..PARTS).map(|it| (0, it)).collect();
+            BackupName::next_after(&[], "2026-01-02T00:00:00.000Z", random).path_in("s3://b/a");
+        let parts = (0..FILES_PER_BACKUP).map(|it| (0, it)).collect();
         world.backups.insert(location.clone(), Backup { parts, ..Backup::default() });
         world.catalogue.backups.push(BackupEntry { location, ..first.clone() });
     }

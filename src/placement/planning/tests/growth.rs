@@ -10,14 +10,14 @@ impl World {
     pub(super) fn with_gathered_slots(mebibytes: &[u64], zones: u64) -> Self {
         let mut world = Self::initial(mebibytes.len() as u64, zones);
         world
-            .states
+            .reports
             .values_mut()
             .zip(mebibytes)
             .for_each(|(state, size)| state.memory = size << 20);
         world.set_policy(Overrides::for_new_cluster(true)).unwrap();
         let (master, settled_groups) = (&world.master, &BTreeSet::new());
         let seat = View { master, version: world.version, leader: NodeId(1), settled_groups };
-        let command = world.supervisor.relayout(Time(0), seat, Layout::New).unwrap();
+        let command = world.supervisor.layout_command(Time(0), seat, Layout::New).unwrap();
         world.apply(&command).unwrap();
         world
     }
@@ -72,20 +72,20 @@ impl World {
 
     fn add_node(&mut self, id: u64, mebibytes: u64, zone: &str) -> Result<(), Violation> {
         let (command, memory) = (Command::AddNodeIn(node(id), zone.to_owned()), mebibytes << 20);
-        self.states.insert(
+        self.reports.insert(
             NodeId(id),
             NodeState { zone: zone.to_owned(), memory, ..NodeState::default() },
         );
         let time = Time(self.now_s * 1_000_000);
         let result =
             self.request(&Request { command, time, is_forced: false, memory: Some(memory) });
-        self.states.retain(|node, _| self.master.latest().node(*node).is_some());
+        self.reports.retain(|node, _| self.master.latest().node(*node).is_some());
         result
     }
 
-    /// Lowers `--replicas` to one. The nodes hold the other replicas for `seconds` more.
+    /// Lowers `--replicas` to one. The nodes delete the surplus replicas only after `seconds`.
     fn drop_replicas(&mut self, seconds: u64) {
-        let (before, sizes) = (self.master.latest().clone(), self.sizes());
+        let (before, sizes) = (self.master.latest().clone(), self.group_sizes());
         self.submit(set_replicas(1)).unwrap();
         self.leftover_replicas = (Vec::new(), self.now_s + seconds);
         for (&group, &bytes) in &sizes {
@@ -108,7 +108,7 @@ impl World {
     fn fullest_percent(&self) -> u64 {
         self.usage()
             .iter()
-            .map(|(node, bytes)| bytes * 100 / self.states[node].memory)
+            .map(|(node, bytes)| bytes * 100 / self.reports[node].memory)
             .max()
             .unwrap()
     }
@@ -194,14 +194,14 @@ fn nodes_are_filled_by_the_share_of_their_memory_or_of_maxmemory() {
     world.converge();
     for (node, bytes) in world.usage() {
         assert!(
-            (52..70).contains(&(bytes * 100 / world.states[&node].memory)),
+            (52..70).contains(&(bytes * 100 / world.reports[&node].memory)),
             "{:?}",
             world.usage()
         );
     }
 
     let mut world = World::with_gathered_slots(&[8_192; 4], 0);
-    world.states.values_mut().for_each(|state| (state.maxmemory, state.evicts) = (GIB, true));
+    world.reports.values_mut().for_each(|state| (state.maxmemory, state.evicts) = (GIB, true));
     world.converge();
     world.assert_even_and_spread();
 }
@@ -314,7 +314,7 @@ fn a_command_uses_sizes_reported_after_its_arrival() {
         Err(Violation::TooFull { node: NodeId(4), .. })
     ));
     world.supervisor = Supervisor::default();
-    world.omitted.insert(GroupId(1));
+    world.unreported_groups.insert(GroupId(1));
     assert!(
         world.submit(Command::Drain(NodeId(1))).is_err(),
         "a new leader hears it from the followers"
@@ -350,7 +350,7 @@ fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
     for id in [1, 2] {
         world.submit(Command::Drain(NodeId(id))).expect("the zone is gone");
     }
-    assert!(world.master.latest().all_groups().all(|it| world.live(it).len() == 3));
+    assert!(world.master.latest().all_groups().all(|it| world.live_members(it).len() == 3));
 }
 
 #[test]
@@ -377,13 +377,14 @@ fn the_plan_announces_only_feasible_replacements() {
 }
 
 /// Creates seven nodes with all keys on the first three, and kills two spares. Returns the groups without a majority.
-fn with_lost_spares() -> (World, Vec<GroupId>) {
+fn world_with_dead_spares() -> (World, Vec<GroupId>) {
     let mut world = World::with_gathered_slots(&[4_096; 7], 0);
     world.converge();
     world.kill([4, 5]);
     world.run(10);
     let groups = world.master.latest().groups.iter();
-    let stranded: Vec<_> = groups.filter(|it| world.live(it).len() < 2).map(|it| it.id).collect();
+    let stranded: Vec<_> =
+        groups.filter(|it| world.live_members(it).len() < 2).map(|it| it.id).collect();
     assert_ne!(stranded, []);
     (world, stranded)
 }
@@ -391,7 +392,7 @@ fn with_lost_spares() -> (World, Vec<GroupId>) {
 #[test]
 fn keys_spread_around_idle_groups_that_have_no_majority() {
     for is_asked in [false, true] {
-        let (mut world, stranded) = with_lost_spares();
+        let (mut world, stranded) = world_with_dead_spares();
         let by_hand = Command::Move { slots: vec![Slot::default()], to: stranded[0] };
         assert_eq!(world.submit(by_hand), Err(Violation::NoMajority(stranded[0])));
         for _ in 0..2 {
@@ -425,7 +426,7 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
 
 #[test]
 fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
-    let (mut world, stranded) = with_lost_spares();
+    let (mut world, stranded) = world_with_dead_spares();
     world.set_policy(Overrides { replace_after_s: Some(1), ..Overrides::default() }).unwrap();
     world.run(20);
     let up = [1, 2, 3].map(|id| (NodeId(id), sunstar_base::Incarnation(id)));
@@ -441,7 +442,7 @@ fn recovery_restores_replicas_of_idle_groups_unless_set_manually() {
     let mut world = World::with_gathered_slots(&[4_096; 3], 0);
     let map = world.master.latest().clone();
     let (newest, epoch) = (map.clone(), map.epoch + 1);
-    world.master.reconcile(newest, epoch, &[], crate::Losses::default(), WallTime(0)).unwrap();
+    world.master.reconcile(newest, epoch, &[], crate::LostSlots::default(), WallTime(0)).unwrap();
     for (group, author) in [(1, None), (2, None), (3, Some("admin"))] {
         let alone =
             Command::SetMembers { group: GroupId(group), members: vec![NodeId(1)], epoch: 1 };
@@ -459,7 +460,7 @@ fn only_evictable_bytes_count_as_free_for_a_drain_or_repair() {
     {
         for is_dead in [false, true] {
             let mut world = World::new_converged(4, 0);
-            world.states.values_mut().for_each(|it| (it.maxmemory, it.evicts) = (900 << 20, true));
+            world.reports.values_mut().for_each(|it| (it.maxmemory, it.evicts) = (900 << 20, true));
             world.unevictable_percent = kept_percent;
             if is_dead {
                 world.kill([4]);
@@ -479,8 +480,8 @@ fn only_evictable_bytes_count_as_free_for_a_drain_or_repair() {
 #[test]
 fn a_loading_group_does_not_count_as_empty() {
     let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 512], 0);
-    world.omitted.insert(GroupId(1));
-    world.states.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
+    world.unreported_groups.insert(GroupId(1));
+    world.reports.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
     world.run(10);
     let command = Command::Drain(NodeId(1));
     let request = Request { command, time: Time(0), is_forced: false, memory: None };
@@ -488,7 +489,7 @@ fn a_loading_group_does_not_count_as_empty() {
     let seat = View { master, version: world.version, leader: NodeId(1), settled_groups };
     let now = Time(world.now_s * 1_000_000);
     assert_eq!(world.supervisor.admit(now, seat, &BTreeSet::new(), &request), Verdict::Deferred);
-    world.states.values_mut().for_each(|state| state.partial.clear());
+    world.reports.values_mut().for_each(|state| state.partial.clear());
     assert!(matches!(world.request(&request), Err(Violation::TooFull { .. })));
 }
 
@@ -519,17 +520,17 @@ fn perturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<
         12 => world.down.clear(),
         13 => world.supervisor = Supervisor::default(),
         14 => {
-            world.omitted =
+            world.unreported_groups =
                 map.groups.iter().map(|it| it.id).filter(|_| random.u8(..3) == 0).collect();
         }
-        _ => fill(world, random.u64(10..=90)),
+        _ => fill_to_percent(world, random.u64(10..=90)),
     }
     Ok(())
 }
 
 /// Scales the data so that the fullest node uses `percent` of its memory. All groups resume reporting first.
-fn fill(world: &mut World, percent: u64) {
-    world.omitted.clear();
+fn fill_to_percent(world: &mut World, percent: u64) {
+    world.unreported_groups.clear();
     world.fill_percent = 1_000;
     world.fill_percent = (1_000 * percent / (world.fullest_percent() + 1)).max(1);
     world.run(2);
@@ -545,10 +546,10 @@ fn random_changes_stay_safe_and_converge() {
         let zones = if sizes.len() > 4 && random.bool() { 3 } else { 0 };
         let mut world = World::with_gathered_slots(&sizes, zones);
         if random.bool() {
-            world.usage = |slot| (SLOT_BYTES / 4 + u64::from(slot) * 6, 0);
+            world.slot_usage = |slot| (SLOT_BYTES / 4 + u64::from(slot) * 6, 0);
         }
         world.set_policy(Overrides { replace_after_s: Some(10), ..Overrides::default() }).unwrap();
-        fill(&mut world, random.u64(10..=90));
+        fill_to_percent(&mut world, random.u64(10..=90));
         for _ in 0..16 {
             match perturb(&mut world, &mut random, zones) {
                 Ok(()) => admitted += 1,
@@ -556,7 +557,7 @@ fn random_changes_stay_safe_and_converge() {
             }
             world.run(random.u64(..16));
         }
-        world.omitted.clear();
+        world.unreported_groups.clear();
         world.converge();
         world.down.clear();
         world.converge();

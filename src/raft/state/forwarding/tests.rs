@@ -6,24 +6,24 @@ use crate::WaitFor;
 #[test]
 fn the_dedup_window_matches_a_reference_set() {
     let mut random = fastrand::Rng::with_seed(3);
-    let mut window = DedupWindow { newest: 1_000, seen_bits: 1 };
+    let mut window = DedupWindow { newest_id: 1_000, seen_bits: 1 };
     let mut seen = BTreeSet::from([1_000_u64]);
     for _ in 0..20_000 {
-        let newest = window.newest;
+        let newest = window.newest_id;
         let number = random.u64(newest - 200..newest + 3);
         let remembered = number + u64::from(DEDUP_WINDOW) > newest;
-        assert_eq!(window.mark(number), remembered && !seen.contains(&number), "{number}");
+        assert_eq!(window.record_if_new(number), remembered && !seen.contains(&number), "{number}");
         seen.insert(number);
     }
-    assert!(window.newest > 1_200, "{}", window.newest);
+    assert!(window.newest_id > 1_200, "{}", window.newest_id);
 }
 
 #[test]
 fn a_large_id_jump_clears_the_window() {
-    let mut window = DedupWindow { newest: 1, seen_bits: 1 };
-    assert!(window.mark(1 << 40) && window.mark((1 << 40) - 127));
-    assert!(!window.mark((1 << 40) - 128), "too old to tell");
-    assert!(!window.mark(1));
+    let mut window = DedupWindow { newest_id: 1, seen_bits: 1 };
+    assert!(window.record_if_new(1 << 40) && window.record_if_new((1 << 40) - 127));
+    assert!(!window.record_if_new((1 << 40) - 128), "too old to tell");
+    assert!(!window.record_if_new(1));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::*;
 use crate::EntryKind;
 
 /// A log after a snapshot at `base`, with entries of these terms.
-fn log(base: u64, terms: &[u64]) -> Log {
+fn log_with_terms(base: u64, terms: &[u64]) -> Log {
     let term = Term(terms.first().copied().unwrap_or(1).min(1));
     let snapshot = SnapshotMeta { index: Index(base), term, ..SnapshotMeta::default() };
     let entries = (1..).zip(terms).map(|(offset, &term)| entry(base + offset, term, "x"));
@@ -21,13 +21,13 @@ fn entry(index: u64, term: u64, payload: &str) -> Entry {
     }
 }
 
-fn indices(entries: &[Entry]) -> Vec<u64> {
+fn entry_indexes(entries: &[Entry]) -> Vec<u64> {
     entries.iter().map(|entry| entry.index.0).collect()
 }
 
 #[test]
 fn terms_are_known_from_the_base_to_the_end() {
-    let log = log(10, &[1, 1, 3]);
+    let log = log_with_terms(10, &[1, 1, 3]);
     let terms: Vec<_> = (9..15).map(|index| log.term_at(Index(index))).collect();
     let expected = [None, Some(1), Some(1), Some(1), Some(3), None];
     assert_eq!(terms, expected.map(|term| term.map(Term)));
@@ -36,7 +36,7 @@ fn terms_are_known_from_the_base_to_the_end() {
 
 #[test]
 fn last_possible_match_agrees_with_a_linear_search() {
-    let log = log(10, &[1, 1, 3, 3, 5]);
+    let log = log_with_terms(10, &[1, 1, 3, 3, 5]);
     for index in 8..20 {
         for term in 0..7 {
             let searched = (10..=index.min(15))
@@ -51,15 +51,15 @@ fn last_possible_match_agrees_with_a_linear_search() {
 
 #[test]
 fn a_read_is_bounded_but_never_empty() {
-    let log = log(0, &[1; 5]);
+    let log = log_with_terms(0, &[1; 5]);
     let one = ENTRY_OVERHEAD_BYTES + 1;
     let mut entries = Vec::new();
     assert_eq!(log.read(Index(2), 0, 0, &mut entries), one);
-    assert_eq!(indices(&entries), [2]);
+    assert_eq!(entry_indexes(&entries), [2]);
     assert_eq!(log.read(Index(3), one - 1, 9, &mut entries), 0, "it is not empty any more");
     assert_eq!(log.read(Index(3), usize::MAX, 1, &mut entries), 0, "one is enough");
     assert_eq!(log.read(Index(3), 2 * one, 9, &mut entries), 2 * one);
-    assert_eq!(indices(&entries), [2, 3, 4]);
+    assert_eq!(entry_indexes(&entries), [2, 3, 4]);
     entries.clear();
     assert_eq!(log.read(Index(2), usize::MAX, 3, &mut entries), 3 * one);
     assert_eq!(log.read(Index(6), usize::MAX, 9, &mut Vec::new()), 0);
@@ -67,7 +67,7 @@ fn a_read_is_bounded_but_never_empty() {
 
 #[test]
 fn each_committed_entry_is_emitted_once() {
-    let mut log = log(3, &[1, 1, 2]);
+    let mut log = log_with_terms(3, &[1, 1, 2]);
     let mut output = Output::default();
     let uncommitted = [5, 4, 6].map(|index| {
         log.commit_to(Index(index));
@@ -75,19 +75,19 @@ fn each_committed_entry_is_emitted_once() {
         log.uncommitted_bytes()
     });
     assert_eq!(uncommitted, [1, 1, 0]);
-    assert_eq!(indices(&output.committed), [4, 5, 6]);
+    assert_eq!(entry_indexes(&output.committed), [4, 5, 6]);
 }
 
 #[test]
 fn unapplied_entries_are_bounded_in_bytes() {
-    let mut log = log(0, &[1; 5]);
+    let mut log = log_with_terms(0, &[1; 5]);
     let two = 2 * (ENTRY_OVERHEAD_BYTES + 1);
     let mut output = Output::default();
     log.commit_to(Index(5));
     let mut handed_out = |log: &mut Log, bytes_max| {
         log.emit_committed(bytes_max, &mut output);
         log.check_invariants();
-        indices(&std::mem::take(&mut output.committed))
+        entry_indexes(&std::mem::take(&mut output.committed))
     };
     assert_eq!(handed_out(&mut log, two), [1, 2]);
     assert_eq!(handed_out(&mut log, two), [0; 0], "nothing is applied yet");
@@ -102,7 +102,7 @@ fn unapplied_entries_are_bounded_in_bytes() {
 #[test]
 #[should_panic(expected = "applied 3, but handed out only up to 2")]
 fn applying_an_entry_that_was_not_emitted_panics() {
-    let mut log = log(0, &[1; 3]);
+    let mut log = log_with_terms(0, &[1; 3]);
     log.commit_to(Index(2));
     log.emit_committed(usize::MAX, &mut Output::default());
     log.applied_to(Index(3));
@@ -117,7 +117,7 @@ fn apply_to(log: &mut Log, index: u64) {
 
 #[test]
 fn compaction_keeps_the_requested_entries() {
-    let mut log = log(0, &[1, 1, 2, 2]);
+    let mut log = log_with_terms(0, &[1, 1, 2, 2]);
     apply_to(&mut log, 3);
     let snapshot = SnapshotMeta { index: Index(3), term: Term(2), ..SnapshotMeta::default() };
     log.compact(snapshot.clone(), Index(2));
@@ -132,13 +132,13 @@ fn compaction_keeps_the_requested_entries() {
 fn restore_keeps_later_entries_only_if_the_log_matches() {
     let at =
         |index, term| SnapshotMeta { index: Index(index), term: Term(term), ..Default::default() };
-    let mut matching = log(0, &[1, 2, 2]);
+    let mut matching = log_with_terms(0, &[1, 2, 2]);
     matching.restore(at(2, 2));
     assert_eq!((matching.first_index(), matching.last_index()), (Index(3), Index(3)));
-    let mut conflicting = log(0, &[1, 2, 2]);
+    let mut conflicting = log_with_terms(0, &[1, 2, 2]);
     conflicting.restore(at(2, 3));
     assert_eq!((conflicting.last_index(), conflicting.last_term()), (Index(2), Term(3)));
-    let mut beyond = log(0, &[1, 2, 2]);
+    let mut beyond = log_with_terms(0, &[1, 2, 2]);
     beyond.restore(at(7, 3));
     assert_eq!((beyond.first_index(), beyond.commit_index()), (Index(8), Index(7)));
     beyond.check_invariants();
@@ -147,7 +147,7 @@ fn restore_keeps_later_entries_only_if_the_log_matches() {
 #[test]
 #[should_panic(expected = "cannot remove 2: committed up to 2")]
 fn truncating_a_committed_entry_panics() {
-    let mut log = log(0, &[1, 1, 1]);
+    let mut log = log_with_terms(0, &[1, 1, 1]);
     apply_to(&mut log, 2);
     log.truncate_from(Index(2));
 }
@@ -155,7 +155,7 @@ fn truncating_a_committed_entry_panics() {
 #[test]
 #[should_panic(expected = "snapshot at 3, applied 2")]
 fn a_snapshot_covers_only_what_is_applied() {
-    let mut log = log(0, &[1, 1, 1]);
+    let mut log = log_with_terms(0, &[1, 1, 1]);
     apply_to(&mut log, 2);
     log.commit_to(Index(3));
     let snapshot = SnapshotMeta { index: Index(3), term: Term(1), ..SnapshotMeta::default() };

@@ -2,7 +2,7 @@ use sunstar_base::GroupId;
 
 use super::*;
 
-const INTERVAL: Micros = Micros(100);
+const HEARTBEAT: Micros = Micros(100);
 
 fn config(messages: usize, bytes: usize) -> RaftConfig {
     RaftConfig {
@@ -28,9 +28,9 @@ fn only_one_probe_is_in_flight() {
     progress.append_sent(Time(0), Index(5), 10);
     assert!(!progress.may_send(&config(1, 1)));
     // A probe counts as lost only when a heartbeat response arrives a full interval later.
-    progress.heartbeat_answered(Time(99), INTERVAL);
+    progress.heartbeat_answered(Time(99), HEARTBEAT);
     assert!(!progress.may_send(&config(1, 1)));
-    progress.heartbeat_answered(Time(100), INTERVAL);
+    progress.heartbeat_answered(Time(100), HEARTBEAT);
     assert!(progress.may_send(&config(1, 1)));
 }
 
@@ -71,15 +71,15 @@ fn stale_acknowledgements_are_ignored() {
 fn a_heartbeat_response_reveals_lost_appends() {
     let mut progress = replicating_progress();
     assert_eq!(
-        progress.heartbeat_answered(Time(500), INTERVAL),
+        progress.heartbeat_answered(Time(500), HEARTBEAT),
         HeartbeatAction::Continue,
         "all is known"
     );
     progress.append_sent(Time(500), Index(6), 1);
-    assert_eq!(progress.heartbeat_answered(Time(599), INTERVAL), HeartbeatAction::Continue);
-    assert_eq!(progress.heartbeat_answered(Time(600), INTERVAL), HeartbeatAction::Probe);
+    assert_eq!(progress.heartbeat_answered(Time(599), HEARTBEAT), HeartbeatAction::Continue);
+    assert_eq!(progress.heartbeat_answered(Time(600), HEARTBEAT), HeartbeatAction::Probe);
     assert_eq!(
-        progress.heartbeat_answered(Time(601), INTERVAL),
+        progress.heartbeat_answered(Time(601), HEARTBEAT),
         HeartbeatAction::Continue,
         "just asked"
     );
@@ -102,7 +102,7 @@ fn a_failed_snapshot_waits_for_a_heartbeat_response() {
     progress.become_snapshot(Time(0));
     progress.snapshot_failed(Time(50), LogRange { base: Index(7), last: Index(9) });
     assert!(!progress.may_send(&config(9, 9)));
-    progress.heartbeat_answered(Time(150), INTERVAL);
+    progress.heartbeat_answered(Time(150), HEARTBEAT);
     assert!(progress.may_send(&config(9, 9)));
 }
 
@@ -122,7 +122,7 @@ fn a_follower_is_probed_before_it_is_sent_a_snapshot() {
 #[test]
 fn heartbeats_are_due_after_silence_in_either_direction() {
     let mut progress = replicating_progress();
-    let due = |progress: &Progress| progress.heartbeat_due(INTERVAL, None);
+    let due = |progress: &Progress| progress.heartbeat_due(HEARTBEAT, None);
     assert_eq!(due(&progress), Time(100));
     progress.last_contact = Time(60);
     progress.append_sent(Time(70), Index(6), 1);
@@ -131,10 +131,10 @@ fn heartbeats_are_due_after_silence_in_either_direction() {
     assert_eq!(due(&progress), Time(160), "silent since 60, whatever is sent");
     progress.heartbeat_sent(Time(160));
     assert_eq!(due(&progress), Time(260), "once an interval");
-    assert_eq!(progress.heartbeat_due(INTERVAL, Some(1)), Time(260));
+    assert_eq!(progress.heartbeat_due(HEARTBEAT, Some(1)), Time(260));
     progress.last_contact = Time(250);
     progress.append_sent(Time(250), Index(8), 1);
-    assert_eq!(progress.heartbeat_due(INTERVAL, Some(1)), Time(260), "a read waits for it");
+    assert_eq!(progress.heartbeat_due(HEARTBEAT, Some(1)), Time(260), "a read waits for it");
     progress.round_acknowledged = 1;
-    assert_eq!(progress.heartbeat_due(INTERVAL, Some(1)), Time(350));
+    assert_eq!(progress.heartbeat_due(HEARTBEAT, Some(1)), Time(350));
 }

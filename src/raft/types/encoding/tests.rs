@@ -20,7 +20,7 @@ fn entry(kind: EntryKind, payload: &[u8]) -> Entry {
 }
 
 /// Returns every kind of message and rejection, each with its documented encoding.
-fn messages() -> Vec<(Message, Vec<u8>)> {
+fn golden_messages() -> Vec<(Message, Vec<u8>)> {
     use MessageBody as B;
     let (index, term, other, request) = (Index(7), Term(8), Index(9), 10);
     let entries = vec![entry(EntryKind::Command, b"ab"), entry(EntryKind::Noop, b"")];
@@ -78,7 +78,7 @@ fn messages() -> Vec<(Message, Vec<u8>)> {
     bodies.map(whole).into()
 }
 
-/// Checks the golden bytes in both directions, then every truncation and seeded damage.
+/// Checks encoding and decoding against the golden bytes, then decodes truncated and randomly corrupted copies.
 fn check<T: Debug + PartialEq>(
     (value, golden): &(T, Vec<u8>),
     encode: fn(&T, &mut Vec<u8>),
@@ -109,7 +109,7 @@ fn check<T: Debug + PartialEq>(
 
 #[test]
 fn messages_have_the_documented_bytes_and_survive_damage() {
-    for case in messages() {
+    for case in golden_messages() {
         check(&case, Message::encode, Message::decode);
     }
 }
@@ -117,7 +117,7 @@ fn messages_have_the_documented_bytes_and_survive_damage() {
 #[test]
 fn the_schema_has_an_example_of_each_message() {
     let mut examples = include_str!("../../../../schema/raft-messages.hex").lines();
-    for (message, bytes) in messages() {
+    for (message, bytes) in golden_messages() {
         let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(examples.next(), Some(hex.join(" ").as_str()), "{message:?}");
     }

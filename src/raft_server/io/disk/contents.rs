@@ -17,13 +17,13 @@ use crate::parts::{Record, StoredLog};
 /// The bytes that a record takes in a batch, beside its payload.
 const RECORD_OVERHEAD: u64 = 40;
 /// Logs are rewritten to free segments once disk usage exceeds twice the live data plus this many segments.
-const SLACK_SEGMENTS: u64 = 3;
+const REWRITE_SLACK_SEGMENTS: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct LogContents {
     logs: BTreeMap<GroupId, CachedLog>,
     /// The bytes that the entries of all logs take in batches.
-    needed_bytes: u64,
+    live_entry_bytes: u64,
     /// The bytes of the largest entry so far, which may have to be copied.
     entry_bytes_max: u64,
     /// Logs whose trim waits until the records before it are durable. Otherwise a crash could keep the trim and lose
@@ -34,7 +34,7 @@ pub(super) struct LogContents {
 
 #[derive(Default)]
 struct CachedLog {
-    stored: StoredLog,
+    stored_log: StoredLog,
     /// The highest index trimmed since the log was created or the storage was opened.
     trim_index: Index,
 }
@@ -53,19 +53,19 @@ impl LogContents {
         for (log, group) in groups {
             // Skip a log without a reset record, because it was never created or has been removed.
             let Some(reset) = group.last_reset else { continue };
-            let stored = decode(reset, group).ok_or_else(|| {
+            let stored_log = to_stored_log(reset, group).ok_or_else(|| {
                 format!("the log of {log} has records of an unknown kind. Use a later program")
             })?;
-            contents.needed_bytes += stored.entries.iter().map(entry_bytes).sum::<u64>();
+            contents.live_entry_bytes += stored_log.entries.iter().map(entry_bytes).sum::<u64>();
             contents.entry_bytes_max =
-                stored.entries.iter().map(entry_bytes).fold(contents.entry_bytes_max, u64::max);
-            contents.logs.insert(log, CachedLog { stored, trim_index: Index::ZERO });
+                stored_log.entries.iter().map(entry_bytes).fold(contents.entry_bytes_max, u64::max);
+            contents.logs.insert(log, CachedLog { stored_log, trim_index: Index::ZERO });
         }
         Ok(contents)
     }
 
     pub(super) fn read(&self, log: GroupId) -> Option<StoredLog> {
-        self.logs.get(&log).map(|held| held.stored.clone())
+        self.logs.get(&log).map(|held| held.stored_log.clone())
     }
 
     /// Whether an empty segment has room for its preamble and for the largest batch of `records`, however many logs
@@ -80,7 +80,8 @@ impl LogContents {
                 _ => {}
             }
         }
-        // The segment header and the reserved block take one block each. Each of the two batches needs up to two more.
+        // Six extra blocks: the segment header, the reserved last block, and up to two each for the first and largest
+        // batch.
         logs * 3 * RECORD_OVERHEAD + batch_bytes + 6 * BLOCK as u64 <= segment_bytes
     }
 
@@ -91,38 +92,40 @@ impl LogContents {
     pub(super) fn stage(&mut self, wal: &mut Log, log: GroupId, record: Record) {
         if record == Record::Remove {
             if let Some(held) = self.logs.remove(&log) {
-                self.needed_bytes -= held.stored.entries.iter().map(entry_bytes).sum::<u64>();
+                self.live_entry_bytes -=
+                    held.stored_log.entries.iter().map(entry_bytes).sum::<u64>();
                 wal.stage_retirement(log);
             }
             return;
         }
-        let CachedLog { stored, trim_index: trimmed } = self.logs.entry(log).or_insert_with(|| {
-            // A removed log still has its vote and a data-loss mark. Clear both before the reset recreates the log.
-            wal.stage_hard_state(log, HardStateRecord::default());
-            wal.stage_loss_repaired(log);
-            if !matches!(record, Record::Reset { .. }) {
-                wal.stage_reset(log, SnapshotMark { index: Index::ZERO, term: Term::ZERO });
-            }
-            CachedLog::default()
-        });
-        let entries = &mut stored.entries;
+        let CachedLog { stored_log, trim_index: trimmed } =
+            self.logs.entry(log).or_insert_with(|| {
+                // A removed log still has its vote and a data-loss mark. Clear both before the reset recreates the log.
+                wal.stage_hard_state(log, HardStateRecord::default());
+                wal.stage_loss_repaired(log);
+                if !matches!(record, Record::Reset { .. }) {
+                    wal.stage_reset(log, SnapshotMark { index: Index::ZERO, term: Term::ZERO });
+                }
+                CachedLog::default()
+            });
+        let entries = &mut stored_log.entries;
         match record {
             Record::HardState(hard_state) => {
-                stored.hard_state = hard_state;
+                stored_log.hard_state = hard_state;
                 wal.stage_hard_state(log, encode_hard_state(hard_state));
             }
             Record::Entry(entry) => {
                 assert!(entry.index > *trimmed, "{log}: entry {} is trimmed", entry.index);
                 while let Some(replaced) = entries.pop_if(|last| last.index >= entry.index) {
-                    self.needed_bytes -= entry_bytes(&replaced);
+                    self.live_entry_bytes -= entry_bytes(&replaced);
                 }
-                self.needed_bytes += entry_bytes(&entry);
+                self.live_entry_bytes += entry_bytes(&entry);
                 self.entry_bytes_max = self.entry_bytes_max.max(entry_bytes(&entry));
                 wal.stage_entry(log, encode_entry(&entry));
                 entries.push(entry);
             }
             Record::Doubt(doubt) => {
-                stored.doubt = doubt;
+                stored_log.doubt = doubt;
                 match doubt {
                     Some(doubt) => wal.stage_data_loss(log, encode_data_loss(doubt)),
                     None => wal.stage_loss_repaired(log),
@@ -130,13 +133,14 @@ impl LogContents {
             }
             Record::Reset { index, term } => {
                 assert!(index >= *trimmed, "{log}: a reset at {index}, trimmed at {trimmed}");
-                self.needed_bytes -= std::mem::take(entries).iter().map(entry_bytes).sum::<u64>();
-                stored.reset = index;
+                self.live_entry_bytes -=
+                    std::mem::take(entries).iter().map(entry_bytes).sum::<u64>();
+                stored_log.reset = index;
                 wal.stage_reset(log, SnapshotMark { index, term });
             }
             Record::Trim(index) => {
                 let covered = entries.partition_point(|entry| entry.index <= index);
-                self.needed_bytes -=
+                self.live_entry_bytes -=
                     entries.drain(..covered).map(|it| entry_bytes(&it)).sum::<u64>();
                 entries.shrink_to(2 * covered.max(entries.len()));
                 *trimmed = index.max(*trimmed);
@@ -149,7 +153,7 @@ impl LogContents {
     /// Stages the pending entry rewrites, which free old segments, up to `budget` bytes.
     pub(super) fn stage_copies(&mut self, wal: &mut Log, budget: &mut u64) {
         while let Some(copying) = self.pending_copies.front_mut() {
-            let entries = self.logs.get(&copying.log).map_or(&[][..], |it| &it.stored.entries);
+            let entries = self.logs.get(&copying.log).map_or(&[][..], |it| &it.stored_log.entries);
             let rest =
                 &entries[entries.partition_point(|entry| entry.index < copying.next_index)..];
             for entry in rest.iter().take_while(|entry| entry.index <= copying.last_index) {
@@ -164,20 +168,21 @@ impl LogContents {
         }
     }
 
-    /// Applies the pending trims and plans the next copies. All staged records must be durable.
+    /// Applies the pending trims, and picks entries to rewrite to free old segments. All staged records must be durable.
     pub(super) fn after_flush(&mut self, wal: &mut Log) {
         assert!(!wal.has_staged() && wal.in_flight() == 0, "records are not durable yet");
         let (segments, mut trimmed) = (wal.live_segments(), None);
         for log in self.pending_trims.drain(..) {
             let Some(held) = self.logs.get(&log) else { continue };
             wal.trim(log, held.trim_index);
-            trimmed = Some((log, held.stored.hard_state));
+            trimmed = Some((log, held.stored_log.hard_state));
         }
-        let allowed = 2 * self.needed_bytes + SLACK_SEGMENTS * wal.segment_bytes();
+        let allowed = 2 * self.live_entry_bytes + REWRITE_SLACK_SEGMENTS * wal.segment_bytes();
         if self.pending_copies.is_empty() && wal.live_bytes() > allowed {
             self.plan_copies(wal);
         }
-        // Segments become free only once a batch records their release. Stage a no-op record if no closing batch is due.
+        // A segment becomes free only once a batch records its release, so force a batch with a no-op record if none is
+        // due.
         if let Some((log, hard_state)) = trimmed
             && wal.live_segments() < segments
             && !wal.needs_closing_batch()
@@ -191,7 +196,7 @@ impl LogContents {
         wal.groups_pinning_oldest(&mut holders);
         for holder in holders {
             let log = holder.group;
-            let entries = self.logs.get(&log).map_or(&[][..], |held| &held.stored.entries);
+            let entries = self.logs.get(&log).map_or(&[][..], |held| &held.stored_log.entries);
             match entries.first().zip(entries.last()) {
                 Some((first, last)) if first.index <= holder.last => {
                     self.pending_copies.push_back(PendingCopy {
@@ -235,7 +240,7 @@ fn encode_data_loss(doubt: Doubt) -> LossRecord {
     LossRecord { kind, resume_after: Index(u64::MAX) }
 }
 
-fn decode(reset: SnapshotMark, group: RecoveredGroup) -> Option<StoredLog> {
+fn to_stored_log(reset: SnapshotMark, group: RecoveredGroup) -> Option<StoredLog> {
     let HardStateRecord { term, vote } = group.hard_state.unwrap_or_default();
     let doubt = match group.data_loss.map(|doubt| doubt.kind) {
         None => None,

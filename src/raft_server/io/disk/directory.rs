@@ -25,7 +25,7 @@ pub(super) struct Directory {
 
 /// The files in a storage directory, ignoring `lost+found`.
 #[derive(Default)]
-pub(super) struct Listing {
+pub(super) struct DirectoryListing {
     pub has_marker: bool,
     pub has_snapshots: bool,
     pub has_end_mark: bool,
@@ -96,8 +96,8 @@ impl Directory {
         temp_path(&self.path.join(format!("snapshot-{}-{serial}.snap", group.0)))
     }
 
-    pub(super) fn list(&self) -> Result<Listing, StorageError> {
-        let mut listing = Listing::default();
+    pub(super) fn list_files(&self) -> Result<DirectoryListing, StorageError> {
+        let mut listing = DirectoryListing::default();
         for entry in fs::read_dir(&self.path).map_err(io_error("list", &self.path))? {
             let entry = entry.map_err(io_error("list", &self.path))?;
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -131,12 +131,12 @@ impl Directory {
         }
         // Sync the ancestors, because the directory's creator may not have done so.
         for ancestor in self.path.ancestors().skip(1) {
-            _ = sync(ancestor);
+            _ = sync_directory(ancestor);
         }
     }
 
     /// Replaces a small file durably: after a crash it is the old one or the new one.
-    pub(super) fn replace(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
+    pub(super) fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
         let temporary = temp_path(path);
         let written = File::create(&temporary)
             .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
@@ -175,14 +175,13 @@ impl Drop for Directory {
     }
 }
 
-/// Returns the temporary name under which the file at `path` is written.
 pub(super) fn temp_path(path: &Path) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(TEMP_SUFFIX);
     path.into()
 }
 
-/// Adds the action and its file to a system's error.
+/// Returns a closure that adds the failed action and the file's path to an I/O error.
 pub(super) fn io_error(action: &str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
     move |error| StorageError::io(format!("{action} {}", path.display()), error)
 }
@@ -203,7 +202,6 @@ pub(super) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether the cause of a failure is a full disk.
 pub(super) fn is_out_of_space(error: &StorageError) -> bool {
     matches!(error, StorageError::Io { source, .. } if is_disk_full(source))
 }
@@ -215,11 +213,11 @@ fn create_durably(path: &Path) -> Result<(), StorageError> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(io_error("create the directory", path)(error))
         }
-        _ => sync(parent),
+        _ => sync_directory(parent),
     }
 }
 
-fn sync(directory: &Path) -> Result<(), StorageError> {
+fn sync_directory(directory: &Path) -> Result<(), StorageError> {
     File::open(directory).and_then(|it| it.sync_all()).map_err(io_error("sync", directory))
 }
 

@@ -18,7 +18,7 @@ pub(super) struct EndMarkWriter {
     batch_sender: mpsc::Sender<BatchNumber>,
     /// Dropping this sender interrupts the thread's sleep. Sleeping on `batch_sender` would wake it for every write.
     stop_guard: mpsc::Sender<()>,
-    done: oneshot::Receiver<Result<(), StorageError>>,
+    result_receiver: oneshot::Receiver<Result<(), StorageError>>,
 }
 
 /// The open file that records the log's last durable batch. All methods block.
@@ -35,15 +35,16 @@ impl EndMarkWriter {
         let ((batch_sender, queue), (stop_guard, rest)) = (mpsc::channel(), mpsc::channel());
         let directory = Arc::downgrade(directory);
         let worker = Worker::start("raft-log-end", ())?;
-        let done = worker.post(move |()| file.write_loop(&directory, &queue, &rest));
-        Ok(Self { batch_sender, stop_guard, done })
+        let result_receiver =
+            worker.queue_job(move |()| file.write_loop(&directory, &queue, &rest));
+        Ok(Self { batch_sender, stop_guard, result_receiver })
     }
 
     /// Asks the thread to advance the mark to `end`. Fails if an earlier write of the mark failed.
     pub(super) fn advance(&mut self, end: BatchNumber) -> Result<(), StorageError> {
         match self.batch_sender.send(end) {
             Ok(()) => Ok(()),
-            Err(_) => self.done.try_recv().ok().flatten().unwrap_or(Ok(())),
+            Err(_) => self.result_receiver.try_recv().ok().flatten().unwrap_or(Ok(())),
         }
     }
 
@@ -51,7 +52,7 @@ impl EndMarkWriter {
     pub(super) async fn close(self) -> Result<(), StorageError> {
         drop((self.batch_sender, self.stop_guard));
         // A closed channel means that `advance` has already returned the thread's result.
-        self.done.await.unwrap_or(Ok(()))
+        self.result_receiver.await.unwrap_or(Ok(()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The task that owns the log. It serves one request at a time, and writes a closing batch when idle.
+//! The task that owns the log. It serves one request at a time. When idle, it confirms the last batch with an empty one.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -24,7 +24,7 @@ use super::spares::SpareSegments;
 use crate::io::timers::{Sleep, sleep};
 use crate::parts::{Record, StorageError, StoredLog};
 
-/// The bytes of rewritten entries that even the smallest write may carry. They add little latency.
+/// The minimum bytes of old entries that a write may rewrite to free segments. So few bytes add little latency.
 const REWRITE_BYTES_MIN: u64 = 64 << 10;
 /// How often an idle log polls the creation of the segment that it has requested.
 const SPARE_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,10 +37,10 @@ pub(super) enum Request {
     Close(Reply<()>),
 }
 
-enum Event {
+enum JournalEvent {
     /// A request from the storage, or `None` if the storage was dropped.
     Request(Option<Request>),
-    Snapshot(SnapshotOutcome),
+    SnapshotFinished(SnapshotOutcome),
     IdleTimer,
     PollSpares,
 }
@@ -58,10 +58,9 @@ pub(super) struct Journal {
     end_mark: Option<EndMarkWriter>,
     /// The segment of the last write.
     current_segment: Option<Segment>,
-    /// Whether a staged record removes a log.
     has_staged_removal: bool,
-    /// The first error of a write. What the disk holds is unknown from then on, so every request gets this error.
-    health: Result<(), StorageError>,
+    /// The first write error. The disk's contents are unknown after it, so every later request fails with it.
+    write_status: Result<(), StorageError>,
 }
 
 impl Journal {
@@ -87,14 +86,14 @@ impl Journal {
             end_mark,
             current_segment: None,
             has_staged_removal: false,
-            health: Ok(()),
+            write_status: Ok(()),
         };
         if !journal.wal.has_spare() {
             journal.reclaim_segments(&directory).await?;
         }
         if !journal.wal.has_spare() {
             // Detect a full disk before the host stores a command, or each restart would use more of the reserved
-            // space. An error has been logged, and recurs when a write needs the file.
+            // space. Ignore an error: it has been logged, and recurs when a write needs the segment file.
             _ = journal.spares.await_segment(&mut journal.wal, &directory).await;
         }
         journal.publish_disk_full(&directory);
@@ -111,46 +110,46 @@ impl Journal {
         let mut timer = self.wal.needs_closing_batch().then(|| sleep(self.options.idle_delay));
         let (mut has_written, mut review) = (false, None);
         loop {
-            if review.is_none() && self.health.is_ok() && self.spares.is_busy() {
+            if review.is_none() && self.write_status.is_ok() && self.spares.is_busy() {
                 review = Some(sleep(SPARE_POLL_INTERVAL));
             }
             let event = poll_fn(|context| match outcomes.poll_next(context) {
-                Poll::Ready(Some(outcome)) => Poll::Ready(Event::Snapshot(outcome)),
+                Poll::Ready(Some(outcome)) => Poll::Ready(JournalEvent::SnapshotFinished(outcome)),
                 _ if let Poll::Ready(request) = requests.poll_next(context) => {
-                    Poll::Ready(Event::Request(request))
+                    Poll::Ready(JournalEvent::Request(request))
                 }
-                _ if poll_expired(&mut timer, context) => Poll::Ready(Event::IdleTimer),
-                _ if poll_expired(&mut review, context) => Poll::Ready(Event::PollSpares),
+                _ if poll_expired(&mut timer, context) => Poll::Ready(JournalEvent::IdleTimer),
+                _ if poll_expired(&mut review, context) => Poll::Ready(JournalEvent::PollSpares),
                 _ => Poll::Pending,
             })
             .await;
             let Some(directory) = self.directory.upgrade() else { break };
             match event {
-                Event::Request(None) => break,
-                Event::Request(Some(Request::Read(log, reply))) => {
-                    _ = reply.send(self.health.clone().map(|()| self.contents.read(log)));
+                JournalEvent::Request(None) => break,
+                JournalEvent::Request(Some(Request::Read(log, reply))) => {
+                    _ = reply.send(self.write_status.clone().map(|()| self.contents.read(log)));
                 }
-                Event::Request(Some(Request::Write(records, reply))) => {
-                    if self.health.is_ok() {
-                        self.health = self.write(&directory, records, &reply).await;
+                JournalEvent::Request(Some(Request::Write(records, reply))) => {
+                    if self.write_status.is_ok() {
+                        self.write_status = self.write(&directory, records, &reply).await;
                     }
-                    _ = reply.send(self.health.clone());
+                    _ = reply.send(self.write_status.clone());
                     has_written = timer.is_some();
                     timer.get_or_insert_with(|| sleep(self.options.idle_delay));
                 }
-                Event::Request(Some(Request::Close(reply))) => {
+                JournalEvent::Request(Some(Request::Close(reply))) => {
                     let closed = self.close(directory).await;
                     _ = reply.send(closed);
                     return;
                 }
-                Event::IdleTimer if has_written => {
+                JournalEvent::IdleTimer if has_written => {
                     (timer, has_written) = (Some(sleep(self.options.idle_delay)), false);
                 }
-                Event::IdleTimer => self.seal_idle(&directory).await,
-                Event::PollSpares => self.spares.replenish(&mut self.wal, &directory),
-                Event::Snapshot(outcome) => {
-                    if self.health.is_ok() && matches!(outcome, SnapshotOutcome::NoRoom(_)) {
-                        self.health = self.reclaim_segments(&directory).await;
+                JournalEvent::IdleTimer => self.seal_idle(&directory).await,
+                JournalEvent::PollSpares => self.spares.replenish(&mut self.wal, &directory),
+                JournalEvent::SnapshotFinished(outcome) => {
+                    if self.write_status.is_ok() && matches!(outcome, SnapshotOutcome::NoRoom(_)) {
+                        self.write_status = self.reclaim_segments(&directory).await;
                     }
                     self.spares.on_snapshot(&mut self.wal, &directory, outcome);
                 }
@@ -231,7 +230,7 @@ impl Journal {
             let mut writes = Vec::new();
             self.wal.seal_batch(&mut writes);
             if self.has_staged_removal {
-                self.wal.forget_retired();
+                self.wal.forget_retired_groups();
             }
             if writes.is_empty() {
                 self.spares.await_segment(&mut self.wal, directory).await?;
@@ -289,14 +288,14 @@ impl Journal {
         Ok(self.current_segment.as_ref().expect("the head was opened"))
     }
 
-    /// Writes the closing batch, without which damage to the last batch would look like a torn write.
+    /// Writes a final empty batch, without which damage to the last batch would look like a torn write.
     async fn seal_idle(&mut self, directory: &Arc<Directory>) {
-        if self.health.is_ok() {
+        if self.write_status.is_ok() {
             let mut writes = Vec::new();
             self.wal.seal_closing_batch(&mut writes);
-            self.health = self.perform_writes(directory, writes).await;
+            self.write_status = self.perform_writes(directory, writes).await;
         }
-        if self.health.is_ok() {
+        if self.write_status.is_ok() {
             self.spares.on_idle(&mut self.wal, directory);
         }
     }
@@ -305,13 +304,13 @@ impl Journal {
         self.seal_idle(&directory).await;
         let mut end: Option<(BatchNumber, SegmentId)> = None;
         if let Some(head) = self.current_segment.take() {
-            end = self.health.is_ok().then(|| (self.wal.durable_batch(), head.id));
+            end = self.write_status.is_ok().then(|| (self.wal.durable_batch(), head.id));
             head.close().await;
         }
         self.spares.close(&directory, end).await;
         match self.end_mark {
-            Some(mark) => self.health.and(mark.close().await),
-            None => self.health,
+            Some(mark) => self.write_status.and(mark.close().await),
+            None => self.write_status,
         }
     }
 }

@@ -23,7 +23,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 const SEGMENT_BYTES_MIN: u64 = 8 * BLOCK as u64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Marker {
+pub(super) struct MarkerFile {
     pub node: NodeId,
     /// A random id, stored in every segment and snapshot to distinguish them from another directory's.
     incarnation: Incarnation,
@@ -35,12 +35,12 @@ pub(super) struct Marker {
     pub closed_at: (BatchNumber, SegmentId),
 }
 
-impl Marker {
+impl MarkerFile {
     pub(super) fn new(node: NodeId, segment_bytes: u64) -> Result<Self, StorageError> {
         Ok(Self {
             node,
-            incarnation: Incarnation(random()?),
-            seed: random()?,
+            incarnation: Incarnation(random_u64()?),
+            seed: random_u64()?,
             segment_bytes,
             segments: BTreeSet::new(),
             closed_at: Default::default(),
@@ -78,7 +78,7 @@ impl Marker {
     }
 
     pub(super) fn store(&self, directory: &Directory) -> Result<(), StorageError> {
-        directory.replace(&directory.marker_path(), self.encode().as_bytes())
+        directory.replace_file(&directory.marker_path(), self.encode().as_bytes())
     }
 
     fn encode(&self) -> String {
@@ -123,7 +123,7 @@ fn checksum_line(text: &str) -> String {
     format!("checksum {:08x}\n", crc32c(text.as_bytes()))
 }
 
-/// The text before the last line, if that line is its checksum.
+/// Returns the text before the last line, if the last line is the text's valid checksum.
 fn verify_checksum(bytes: &[u8]) -> Option<&str> {
     let whole = str::from_utf8(bytes).ok()?;
     let (text, last) = whole.split_at(whole.rfind("checksum ")?);
@@ -138,6 +138,6 @@ fn next_number<T: FromStr>(lines: &mut Lines<'_>, name: &str) -> Option<T> {
     next_field(lines, name)?.parse().ok()
 }
 
-fn random() -> Result<u64, StorageError> {
-    clock::random().map_err(|error| StorageError::io("draw a random number", error))
+fn random_u64() -> Result<u64, StorageError> {
+    clock::random_u64().map_err(|error| StorageError::io("draw a random number", error))
 }

@@ -9,7 +9,7 @@ use sunstar_wal::SEGMENT_BYTES_MIN;
 pub(super) struct Options {
     /// The length of a new directory's segments.
     pub segment_bytes: u64,
-    /// How long the log must be idle before it writes its closing batch.
+    /// How long the log must be idle before it writes an empty batch that confirms the earlier ones as durable.
     pub idle_delay: Duration,
     /// How long to wait for the lock: a storage that was dropped may still be finishing a write.
     pub lock_timeout: Duration,

@@ -11,10 +11,10 @@ use sunstar_wal::{BLOCK, BatchNumber, EndMark, LogError, Recovered, Recovery, Se
 
 use super::contents::LogContents;
 use super::directory::{
-    Directory, Listing, damaged_error, io_error, is_out_of_space, unusable_error,
+    Directory, DirectoryListing, damaged_error, io_error, is_out_of_space, unusable_error,
 };
 use super::end_mark::{self, EndMarkFile};
-use super::marker::Marker;
+use super::marker::MarkerFile;
 use super::options::Options;
 use super::worker::Worker;
 use crate::parts::StorageError;
@@ -22,7 +22,7 @@ use crate::parts::StorageError;
 /// A verified and locked directory, with its recovered log.
 pub(super) struct RecoveredDir {
     pub directory: Arc<Directory>,
-    pub marker: Marker,
+    pub marker: MarkerFile,
     pub end_mark: Option<EndMarkFile>,
     pub contents: LogContents,
     pub log: sunstar_wal::Log,
@@ -41,16 +41,16 @@ pub(super) async fn recover(
     let recovered = read_log(worker, &directory, &marker, &listing.segments).await?;
     let (held, config) = (Arc::clone(&directory), marker.log_config());
     let mark = worker.run(move |()| end_mark::read(&held, config)).await?;
-    check_end(&directory, recovered.last_batch(), &mark)?;
+    check_tail(&directory, recovered.last_batch(), &mark)?;
     let Recovered { groups, state, .. } = recovered;
     let contents =
         LogContents::recover(groups).map_err(|it| unusable_error(directory.path(), it))?;
     let held = Arc::clone(&directory);
     let end_mark = worker.run(move |()| EndMarkFile::open(&held, mark)).await?;
     let held = Arc::clone(&directory);
-    let marker = worker.run(move |()| clean_up(&held, listing, marker)).await?;
+    let marker = worker.run(move |()| clean_up_after_crash(&held, listing, marker)).await?;
     let mut log = sunstar_wal::Log::resume(marker.log_config(), state);
-    log.forget_retired();
+    log.forget_retired_groups();
     Ok(RecoveredDir { directory, marker, end_mark, contents, log })
 }
 
@@ -59,17 +59,17 @@ fn claim_directory(
     path: &Path,
     node: NodeId,
     options: Options,
-) -> Result<(Directory, Listing, Marker), StorageError> {
+) -> Result<(Directory, DirectoryListing, MarkerFile), StorageError> {
     let directory = Directory::lock(path, options.lock_timeout)?;
-    let listing = directory.list()?;
+    let listing = directory.list_files()?;
     if !listing.has_marker {
         check_empty(&directory, &listing)?;
-        let marker = Marker::new(node, options.segment_bytes)?;
+        let marker = MarkerFile::new(node, options.segment_bytes)?;
         directory.prepare_empty();
         marker.store(&directory)?;
         return Ok((directory, listing, marker));
     }
-    let marker = Marker::load(&directory)?;
+    let marker = MarkerFile::load(&directory)?;
     if marker.node != node {
         let detail = format!(
             "it belongs to node {}, and this host is node {}. Correct the node ID, or give this host its own directory",
@@ -85,7 +85,7 @@ fn claim_directory(
 }
 
 /// Checks that a directory without a marker is empty, because the marker is always the first file created.
-fn check_empty(directory: &Directory, listing: &Listing) -> Result<(), StorageError> {
+fn check_empty(directory: &Directory, listing: &DirectoryListing) -> Result<(), StorageError> {
     if listing.has_snapshots || listing.has_end_mark || !listing.segments.is_empty() {
         return Err(damaged_error(&directory.marker_path(), "it is missing"));
     }
@@ -105,7 +105,7 @@ fn check_empty(directory: &Directory, listing: &Listing) -> Result<(), StorageEr
 async fn read_log(
     worker: &Worker<()>,
     directory: &Arc<Directory>,
-    marker: &Marker,
+    marker: &MarkerFile,
     segments: &[SegmentId],
 ) -> Result<Recovered, StorageError> {
     let config = marker.log_config();
@@ -147,7 +147,7 @@ async fn read_log(
 }
 
 /// Rejects a log that looks intact, but ends before the batch in its end mark.
-fn check_end(directory: &Directory, end: BatchNumber, mark: &EndMark) -> Result<(), StorageError> {
+fn check_tail(directory: &Directory, end: BatchNumber, mark: &EndMark) -> Result<(), StorageError> {
     let (durable, file) = (mark.durable_batch(), EndMark::FILE_NAME);
     if end < durable {
         let detail = format!(
@@ -158,7 +158,7 @@ fn check_end(directory: &Directory, end: BatchNumber, mark: &EndMark) -> Result<
     Ok(())
 }
 
-/// Reads the first `count` bytes of a segment, which must have `length`.
+/// Reads the first `count` bytes of a segment file. Fails unless the file has `length` bytes.
 fn read_segment(path: &Path, length: u64, count: u64) -> Result<Vec<u8>, StorageError> {
     let file = File::open(path).map_err(io_error("open", path))?;
     let found = file.metadata().map_err(io_error("read", path))?.len();
@@ -206,11 +206,11 @@ fn map_error(directory: &Directory, error: &LogError, headless: Option<SegmentId
 }
 
 /// Removes temporary files and registers unlisted segments that a crash left behind.
-fn clean_up(
+fn clean_up_after_crash(
     directory: &Directory,
-    listing: Listing,
-    mut marker: Marker,
-) -> Result<Marker, StorageError> {
+    listing: DirectoryListing,
+    mut marker: MarkerFile,
+) -> Result<MarkerFile, StorageError> {
     for path in &listing.temporaries {
         directory.remove(path)?;
     }

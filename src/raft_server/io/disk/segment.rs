@@ -32,7 +32,7 @@ enum Handle {
 }
 
 impl Segment {
-    /// Opens the file for direct I/O, if that is wanted and its file system has it.
+    /// Opens the segment file, with direct I/O if it is requested and the file system supports it.
     pub(super) async fn open(
         id: SegmentId,
         path: PathBuf,
@@ -43,7 +43,7 @@ impl Segment {
             let opened = worker.run(move |()| open_blocking(&path, wants_direct)).await;
             opened.map(|file| Handle::Blocking(file.into(), worker))
         } else {
-            open(&path, wants_direct).await
+            open_segment_file(&path, wants_direct).await
         };
         let file = opened.map_err(io_error("open", &path))?;
         Ok(Self { id, path, file })
@@ -107,7 +107,7 @@ impl Segment {
     }
 }
 
-async fn open(path: &Path, wants_direct: bool) -> io::Result<Handle> {
+async fn open_segment_file(path: &Path, wants_direct: bool) -> io::Result<Handle> {
     let mut options = OpenOptions::new();
     options.write(true).custom_flags(libc::O_DSYNC);
     if wants_direct {

@@ -23,7 +23,6 @@ use crate::parts::{CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError
 
 /// The bytes between two syncs. One sync of a whole snapshot would fill the disk's queue, and hold up the log.
 const BYTES_PER_SYNC: u64 = 2 << 20;
-/// The bytes read at a time.
 const BYTES_PER_READ: usize = 512 << 10;
 
 /// The result of writing a snapshot, which determines how many spare segments the log may keep.
@@ -35,11 +34,10 @@ pub(super) enum SnapshotOutcome {
 }
 
 pub(super) struct Snapshots {
-    outcomes: UnboundedSender<SnapshotOutcome>,
+    outcome_sender: UnboundedSender<SnapshotOutcome>,
     directory: Weak<Directory>,
     worker: Worker<()>,
     identity: LogOwner,
-    /// The serial number for the next temporary file.
     next_temp_id: Cell<u64>,
 }
 
@@ -48,10 +46,10 @@ impl Snapshots {
         directory: &Arc<Directory>,
         worker: Worker<()>,
         identity: LogOwner,
-        outcomes: UnboundedSender<SnapshotOutcome>,
+        outcome_sender: UnboundedSender<SnapshotOutcome>,
     ) -> Self {
         Self {
-            outcomes,
+            outcome_sender,
             directory: Arc::downgrade(directory),
             worker,
             identity,
@@ -63,8 +61,8 @@ impl Snapshots {
         let directory = Directory::upgrade_weak(&self.directory)?;
         let path = directory
             .temp_snapshot_path(group, self.next_temp_id.replace(self.next_temp_id.get() + 1));
-        let encoder = sunstar_wal::SnapshotWriter::new(&self.header(group));
-        let header = encoder.header();
+        let encoder = sunstar_wal::SnapshotWriter::new(&self.file_header(group));
+        let header = encoder.encoded_header();
         // The writer exists before its file, so that it removes the file if this future is dropped.
         let mut writer = DiskSnapshotWriter {
             directory: Weak::clone(&self.directory),
@@ -74,7 +72,7 @@ impl Snapshots {
             file: None,
             encoder,
             length: header.len() as u64,
-            outcomes: AssertUnwindSafe(self.outcomes.clone()),
+            outcome_sender: AssertUnwindSafe(self.outcome_sender.clone()),
         };
         let created = self.worker.run(move |()| {
             let _lock = directory;
@@ -101,7 +99,7 @@ impl Snapshots {
         };
         Ok(Some(DiskSnapshotReader {
             worker: self.worker.clone(),
-            header: self.header(group),
+            header: self.file_header(group),
             path,
             file: Some(Arc::new(file)),
             decoder: sunstar_wal::SnapshotReader::default(),
@@ -123,13 +121,13 @@ impl Snapshots {
         SpillFile::create(directory, self.worker.clone(), path).await
     }
 
-    /// Waits for the work that dropped writers and readers have left.
+    /// Waits until the worker has finished the jobs queued by dropped snapshot writers and readers.
     pub(super) async fn wait_idle(&self) {
         self.worker.run(|()| ()).await;
     }
 
     /// Builds the file header, which names only the owner and group. The host's metadata is in the first chunk.
-    fn header(&self, group: GroupId) -> SnapshotHeader {
+    fn file_header(&self, group: GroupId) -> SnapshotHeader {
         SnapshotHeader { identity: self.identity, group, ..SnapshotHeader::default() }
     }
 }
@@ -145,14 +143,14 @@ pub struct DiskSnapshotWriter {
     encoder: sunstar_wal::SnapshotWriter,
     length: u64,
     /// Reports the result to the journal. Unwind-safe, because a panic cannot leave the channel inconsistent.
-    outcomes: AssertUnwindSafe<UnboundedSender<SnapshotOutcome>>,
+    outcome_sender: AssertUnwindSafe<UnboundedSender<SnapshotOutcome>>,
 }
 
 impl DiskSnapshotWriter {
     /// Asks the log to free disk space, if `error` is a full disk.
     fn report_no_space(&self, error: &StorageError) {
         if is_out_of_space(error) {
-            _ = self.outcomes.unbounded_send(SnapshotOutcome::NoRoom(self.length));
+            _ = self.outcome_sender.unbounded_send(SnapshotOutcome::NoRoom(self.length));
         }
     }
 
@@ -165,7 +163,8 @@ impl DiskSnapshotWriter {
 impl SnapshotWriter for DiskSnapshotWriter {
     async fn write(&mut self, chunk: &[u8]) -> Result<(), StorageError> {
         assert!(chunk.len() <= CHUNK_BYTES_MAX, "a chunk of {} bytes", chunk.len());
-        let (file, part, offset) = (self.take_file()?, self.encoder.chunk(chunk), self.length);
+        let (file, part, offset) =
+            (self.take_file()?, self.encoder.encode_chunk(chunk), self.length);
         self.length += part.len() as u64;
         let needs_sync = offset / BYTES_PER_SYNC < self.length / BYTES_PER_SYNC;
         let path = self.path.clone();
@@ -173,7 +172,7 @@ impl SnapshotWriter for DiskSnapshotWriter {
         let written = self.worker.run(move |()| {
             let written = file
                 .write_all_at(&part, offset)
-                .and_then(|()| if needs_sync { sync(&file) } else { Ok(()) });
+                .and_then(|()| if needs_sync { sync_and_drop_cache(&file) } else { Ok(()) });
             // Delete the file at once, because the log needs a free block for its marker before it can delete spare
             // segments.
             if written.is_err()
@@ -190,15 +189,16 @@ impl SnapshotWriter for DiskSnapshotWriter {
 
     async fn commit(mut self) -> Result<(), StorageError> {
         let directory = Directory::upgrade_weak(&self.directory)?;
-        let (file, footer, offset) = (self.take_file()?, self.encoder.footer(), self.length);
+        let (file, footer, offset) = (self.take_file()?, self.encoder.encode_footer(), self.length);
         let (path, group) = (self.path.clone(), self.group);
         let committed = self.worker.run(move |()| {
-            let written = file.write_all_at(&footer, offset).and_then(|()| sync(&file));
+            let written =
+                file.write_all_at(&footer, offset).and_then(|()| sync_and_drop_cache(&file));
             written.map_err(io_error("write", &path))?;
             directory.rename(&path, &directory.snapshot_path(group))
         });
         committed.await.inspect_err(|error| self.report_no_space(error))?;
-        _ = self.outcomes.unbounded_send(SnapshotOutcome::Committed);
+        _ = self.outcome_sender.unbounded_send(SnapshotOutcome::Committed);
         Ok(())
     }
 }
@@ -208,7 +208,7 @@ impl Drop for DiskSnapshotWriter {
         // After the storage closes, another host may use this file name. Leave the file for the next start to remove.
         let Some(directory) = self.directory.upgrade() else { return };
         let (path, file) = (std::mem::take(&mut self.path), self.file.take());
-        drop(self.worker.post(move |()| {
+        drop(self.worker.queue_job(move |()| {
             _ = fs::remove_file(path);
             drop((file, directory));
         }));
@@ -224,7 +224,7 @@ impl fmt::Debug for DiskSnapshotWriter {
 /// Reads a snapshot of a [`DiskStorage`](super::DiskStorage), and verifies each chunk before it returns it.
 pub struct DiskSnapshotReader {
     worker: Worker<()>,
-    /// The header that the file must have.
+    /// The expected snapshot header, to be compared with the file's.
     header: SnapshotHeader,
     path: PathBuf,
     /// The open file, shared with the worker thread so that a cancelled read can be retried. `None` only in `drop`.
@@ -241,16 +241,18 @@ impl DiskSnapshotReader {
     async fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, StorageError> {
         let start = self.offset;
         loop {
-            let header = self.decoder.header().map_err(|it| map_error(&self.path, it))?;
+            let header = self.decoder.header().map_err(|it| to_storage_error(&self.path, it))?;
             if header.is_some_and(|header| *header != self.header) {
                 return Err(damaged_error(&self.path, "it comes from another group or directory"));
             }
-            if let Some(chunk) = self.decoder.chunk().map_err(|it| map_error(&self.path, it))? {
+            if let Some(chunk) =
+                self.decoder.next_chunk().map_err(|it| to_storage_error(&self.path, it))?
+            {
                 return Ok(Some(chunk.to_vec()));
             }
             if self.offset == self.length {
                 let finished = std::mem::take(&mut self.decoder).finish();
-                return finished.map(|_| None).map_err(|it| map_error(&self.path, it));
+                return finished.map(|_| None).map_err(|it| to_storage_error(&self.path, it));
             }
             // Bound the input, because the decoder would buffer as many bytes as a corrupt length claims.
             if self.offset - start > (CHUNK_BYTES_MAX + BLOCK) as u64 {
@@ -298,7 +300,7 @@ impl Drop for DiskSnapshotReader {
     /// Closes the file on the worker thread, because freeing the blocks of a replaced file is slow.
     fn drop(&mut self) {
         let file = self.file.take();
-        drop(self.worker.post(move |()| drop(file)));
+        drop(self.worker.queue_job(move |()| drop(file)));
     }
 }
 
@@ -309,13 +311,13 @@ impl fmt::Debug for DiskSnapshotReader {
 }
 
 /// Makes the file durable, and frees its pages: a snapshot is seldom read.
-fn sync(file: &File) -> io::Result<()> {
+fn sync_and_drop_cache(file: &File) -> io::Result<()> {
     file.sync_data()?;
     _ = fadvise(file, 0, None, Advice::DontNeed);
     Ok(())
 }
 
-fn map_error(path: &Path, error: SnapshotError) -> StorageError {
+fn to_storage_error(path: &Path, error: SnapshotError) -> StorageError {
     let detail = match error {
         // An unknown snapshot version means corruption, because the marker file sets the whole directory's format version.
         SnapshotError::NotASnapshot | SnapshotError::UnknownVersion { .. } => {

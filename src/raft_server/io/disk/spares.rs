@@ -20,14 +20,13 @@ use rustix::io::Errno;
 use sunstar_wal::{BLOCK, BatchNumber, DiskReserve, Log, SegmentId};
 
 use super::directory::{Directory, io_error, is_out_of_space, temp_path};
-use super::marker::Marker;
+use super::marker::MarkerFile;
 use super::options::Options;
 use super::snapshot::SnapshotOutcome;
 use super::worker::Worker;
 use crate::io::clock::SystemClock;
 use crate::parts::{Clock, StorageError};
 
-/// The bytes zeroed at a time.
 const ZEROING_CHUNK_BYTES: usize = 128 << 10;
 /// The pause after zeroing each slice, while the log is in use.
 const ZEROING_PAUSE: Duration = Duration::from_millis(2);
@@ -36,34 +35,33 @@ const SPARES_KEPT: u64 = 3;
 
 pub(super) struct SpareSegments {
     /// The only thread that modifies the marker file.
-    worker: Worker<Marker>,
-    pending: Option<PendingSegment>,
+    worker: Worker<MarkerFile>,
+    creating: Option<PendingSegment>,
     /// The segment deletions in flight. Each yields the segments that it could not delete.
     removals: Vec<oneshot::Receiver<Vec<SegmentId>>>,
     pub reserve: DiskReserve,
     options: Options,
     /// Whether the last segment creation failed and a warning was logged.
     has_warned: bool,
-    /// The segments left to start before surplus spares are deleted. A period is one cycle through all files.
+    /// How many more segments must be started before unused spares are deleted, once per cycle through all files.
     segments_until_prune: u64,
     /// The minimum number of spares during the current period, i.e. how many the log did not need.
     idle_spares: u64,
 }
 
-/// A segment file being created.
 struct PendingSegment {
     segment: SegmentId,
     /// Sending a message ends the zeroing early. Dropping the sender cancels the creation.
     stop_zeroing: mpsc::Sender<()>,
-    done: oneshot::Receiver<Result<(), StorageError>>,
+    result_receiver: oneshot::Receiver<Result<(), StorageError>>,
 }
 
 impl SpareSegments {
-    pub(super) fn start(marker: Marker, options: Options) -> Result<Self, StorageError> {
+    pub(super) fn start(marker: MarkerFile, options: Options) -> Result<Self, StorageError> {
         let worker = Worker::start("raft-segments", marker)?;
         Ok(Self {
             worker,
-            pending: None,
+            creating: None,
             removals: Vec::new(),
             reserve: DiskReserve::default(),
             options,
@@ -85,8 +83,8 @@ impl SpareSegments {
 
     /// Hands a finished segment file to the log, and starts creating the next one if needed. Does not wait.
     pub(super) fn replenish(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        if let Some(making) = &mut self.pending
-            && let Some(result) = making.done.try_recv().expect("no job panics")
+        if let Some(making) = &mut self.creating
+            && let Some(result) = making.result_receiver.try_recv().expect("no job panics")
         {
             // Ignore a failure, because the log does not need the file yet and will request it again.
             _ = self.finish_creation(wal, result);
@@ -99,14 +97,14 @@ impl SpareSegments {
             false
         });
         self.start_creation(wal, directory, ZEROING_PAUSE);
-        if let Some(making) = self.pending.as_ref().filter(|_| self.reserve.is_nearly_full(wal)) {
+        if let Some(making) = self.creating.as_ref().filter(|_| self.reserve.is_nearly_full(wal)) {
             _ = making.stop_zeroing.send(());
         }
     }
 
     /// Whether [`Self::replenish`] will have work even if nothing is written.
     pub(super) fn is_busy(&self) -> bool {
-        self.pending.is_some() || !self.removals.is_empty() || self.reserve.retry_at().is_some()
+        self.creating.is_some() || !self.removals.is_empty() || self.reserve.retry_at().is_some()
     }
 
     /// Waits for a segment file that the log is blocked on. Creates none on a full disk, or before a retry is due.
@@ -116,7 +114,7 @@ impl SpareSegments {
         directory: &Arc<Directory>,
     ) -> Result<(), StorageError> {
         self.start_creation(wal, directory, ZEROING_PAUSE);
-        let Some(making) = &self.pending else { return Ok(()) };
+        let Some(making) = &self.creating else { return Ok(()) };
         _ = making.stop_zeroing.send(());
         self.await_creation(wal)
             .await
@@ -163,7 +161,7 @@ impl SpareSegments {
         directory: &Arc<Directory>,
         end: Option<(BatchNumber, SegmentId)>,
     ) {
-        self.pending = None;
+        self.creating = None;
         let directory = Arc::clone(directory);
         let noted = self.worker.run(move |marker| {
             let Some(end) = end else { return Ok(()) };
@@ -177,23 +175,23 @@ impl SpareSegments {
 
     fn start_creation(&mut self, wal: &mut Log, directory: &Arc<Directory>, pause: Duration) {
         let mut wanted = Vec::new();
-        self.reserve.segments_wanted(wal, SystemClock.now(), &mut wanted);
+        self.reserve.segments_to_create(wal, SystemClock.now(), &mut wanted);
         let Some(segment) = wanted.pop() else { return };
-        assert!(wanted.is_empty() && self.pending.is_none(), "one file is made at a time");
+        assert!(wanted.is_empty() && self.creating.is_none(), "one file is made at a time");
         let ((hurry, stop_zeroing), directory) = (mpsc::channel(), Arc::clone(directory));
         let pace = ZeroingPace { pause, stop_zeroing };
         let check_room = self.options.check_room;
-        let done = self.worker.post(move |marker| {
+        let result_receiver = self.worker.queue_job(move |marker| {
             check_room(directory.path())
                 .map_err(io_error("create", &directory.segment_path(segment)))?;
-            create(&directory, marker, segment, &pace)
+            create_segment_file(&directory, marker, segment, &pace)
         });
-        self.pending = Some(PendingSegment { segment, stop_zeroing: hurry, done });
+        self.creating = Some(PendingSegment { segment, stop_zeroing: hurry, result_receiver });
     }
 
     async fn await_creation(&mut self, wal: &mut Log) -> Result<(), StorageError> {
-        let making = self.pending.as_mut().expect("a file was ordered");
-        let result = (&mut making.done).await.expect("no job panics");
+        let making = self.creating.as_mut().expect("a file was ordered");
+        let result = (&mut making.result_receiver).await.expect("no job panics");
         self.finish_creation(wal, result)
     }
 
@@ -202,7 +200,7 @@ impl SpareSegments {
         wal: &mut Log,
         result: Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let PendingSegment { segment, .. } = self.pending.take().expect("a file was ordered");
+        let PendingSegment { segment, .. } = self.creating.take().expect("a file was ordered");
         if let Err(error) = &result {
             self.reserve.segment_failed(wal, segment, SystemClock.now());
             if !self.has_warned {
@@ -226,7 +224,8 @@ impl SpareSegments {
             return;
         }
         let directory = Arc::clone(directory);
-        self.removals.push(self.worker.post(move |marker| remove(&directory, marker, segments)));
+        self.removals
+            .push(self.worker.queue_job(move |marker| remove(&directory, marker, segments)));
     }
 }
 
@@ -241,9 +240,9 @@ fn spare_count(wal: &Log) -> u64 {
     wal.free_bytes() / wal.segment_bytes()
 }
 
-fn create(
+fn create_segment_file(
     directory: &Directory,
-    marker: &mut Marker,
+    marker: &mut MarkerFile,
     segment: SegmentId,
     pace: &ZeroingPace,
 ) -> Result<(), StorageError> {
@@ -263,7 +262,11 @@ fn create(
 }
 
 /// Removes spare segments, or returns them if the disk has no room for a marker without them.
-fn remove(directory: &Directory, marker: &mut Marker, segments: Vec<SegmentId>) -> Vec<SegmentId> {
+fn remove(
+    directory: &Directory,
+    marker: &mut MarkerFile,
+    segments: Vec<SegmentId>,
+) -> Vec<SegmentId> {
     marker.segments.retain(|segment| !segments.contains(segment));
     let stored = marker.store(directory);
     if stored.as_ref().is_err_and(is_out_of_space) {

@@ -23,12 +23,12 @@ pub(super) struct SpillFile {
     path: PathBuf,
     /// The open file. `None` only during `drop`.
     file: Option<Arc<File>>,
-    blocks: Vec<Block>,
+    blocks: Vec<SpillBlock>,
 }
 
 /// Entries that are written and read together.
 #[derive(Clone, Copy)]
-struct Block {
+struct SpillBlock {
     first_index: Index,
     offset: u64,
     bytes: usize,
@@ -56,13 +56,13 @@ impl SpillFile {
         while let Some(first_index) = entries.peek().map(|entry| entry.index) {
             let mut bytes = Vec::new();
             while let Some(entry) = entries.next_if(|_| bytes.len() < CHUNK_BYTES_MAX) {
-                encode(&entry, &mut bytes);
+                encode_spilled_entry(&entry, &mut bytes);
             }
             let (file, block) = (
                 self.file(),
-                Block { first_index, offset, bytes: bytes.len(), checksum: crc32c(&bytes) },
+                SpillBlock { first_index, offset, bytes: bytes.len(), checksum: crc32c(&bytes) },
             );
-            // Without the sync, the kernel would later write all blocks at once, and hold up the log.
+            // Sync each block. Otherwise the kernel would later flush all blocks at once, which would delay log writes.
             let written = self
                 .worker
                 .run(move |()| file.write_all_at(&bytes, offset).and_then(|()| file.sync_data()));
@@ -97,8 +97,8 @@ impl Spill for SpillFile {
                 return Err(damaged_error(&self.path, "a block has a wrong checksum"));
             }
             let mut reader = Reader(&bytes);
-            let entries =
-                (block.first_index.0..).map_while(|index| decode(Index(index), &mut reader));
+            let entries = (block.first_index.0..)
+                .map_while(|index| decode_spilled_entry(Index(index), &mut reader));
             Ok(entries.filter(|entry| entry.index >= from).collect())
         })
     }
@@ -108,11 +108,11 @@ impl Spill for SpillFile {
 impl Drop for SpillFile {
     fn drop(&mut self) {
         let file = self.file.take();
-        drop(self.worker.post(move |()| drop(file)));
+        drop(self.worker.queue_job(move |()| drop(file)));
     }
 }
 
-fn encode(entry: &Entry, bytes: &mut Vec<u8>) {
+fn encode_spilled_entry(entry: &Entry, bytes: &mut Vec<u8>) {
     let EntryRecord { term, timestamp, kind, payload, .. } = encode_entry(entry);
     bytes.put_u64(term.0);
     bytes.put_u64(timestamp.0);
@@ -120,8 +120,8 @@ fn encode(entry: &Entry, bytes: &mut Vec<u8>) {
     bytes.put_bytes(&payload);
 }
 
-fn decode(index: Index, reader: &mut Reader<'_>) -> Option<Entry> {
+fn decode_spilled_entry(index: Index, reader: &mut Reader<'_>) -> Option<Entry> {
     let (term, timestamp) = (Term(reader.u64().ok()?), WallTime(reader.u64().ok()?));
-    let (kind, payload) = (reader.u8().ok()?, Bytes::copy_of(reader.bytes().ok()?));
+    let (kind, payload) = (reader.u8().ok()?, Bytes::copy_of(reader.read_bytes().ok()?));
     decode_entry(EntryRecord { term, index, timestamp, kind, payload })
 }

@@ -29,7 +29,7 @@ impl<S: Send + 'static> Worker<S> {
     }
 
     /// Queues a job, which runs even if its result is not awaited. Its captures are dropped before the result is sent.
-    pub(super) fn post<T: Send + 'static>(
+    pub(super) fn queue_job<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
@@ -38,11 +38,10 @@ impl<S: Send + 'static> Worker<S> {
         result
     }
 
-    /// Runs a job and waits for its result.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> T {
-        self.post(job).await.expect("no job panics")
+        self.queue_job(job).await.expect("no job panics")
     }
 }

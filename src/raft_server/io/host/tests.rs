@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::io::runtime::is_on_epoll;
-use crate::io::tests::{ReservedPort, TEST_TIMEOUT, run, wait_until};
+use crate::io::tests::{ReservedPort, TEST_TIMEOUT, run_test, wait_until};
 use crate::{
     BoxError, GroupConfig, GroupId, Handle, Members, NodeId, Position, Reason, StateMachine,
 };
@@ -73,19 +73,19 @@ impl TestNode {
     }
 }
 
-fn group_of<'a>(sites: impl IntoIterator<Item = &'a TestNode>) -> GroupConfig {
+fn group_config<'a>(sites: impl IntoIterator<Item = &'a TestNode>) -> GroupConfig {
     let members = sites.into_iter().map(|site| (site.node, site.port.address));
     GroupConfig::new(GroupId(1), Members::new(members))
 }
 
-fn contents(server: &Handle<AppendMachine>) -> Vec<u8> {
+fn read_machine_state(server: &Handle<AppendMachine>) -> Vec<u8> {
     server.read(|journal| journal.0.clone()).wait().unwrap()
 }
 
 #[test]
 fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart() {
     let sites = [1, 2, 3].map(TestNode::new);
-    let group = group_of(&sites);
+    let group = group_config(&sites);
     let servers = sites.each_ref().map(|site| site.spawn(&group));
     for server in &servers {
         server.ready().wait().unwrap();
@@ -111,7 +111,7 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
     let (places, mut expected): (Vec<usize>, Vec<u8>) = answers.into_iter().unzip();
     assert!(places.into_iter().eq(1..=120));
     for server in &servers {
-        assert_eq!(contents(server), expected);
+        assert_eq!(read_machine_state(server), expected);
     }
 
     servers[0].host().stop().wait().unwrap();
@@ -124,7 +124,7 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
 
     let servers = sites.each_ref().map(|site| site.spawn(&group));
     for server in &servers {
-        assert_eq!(contents(server), expected);
+        assert_eq!(read_machine_state(server), expected);
     }
     for server in &servers {
         server.host().stop().wait().unwrap();
@@ -135,12 +135,12 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
 fn hosts_on_both_backends_form_a_group_and_swap_backends() {
     use IoBackend::{Auto, Epoll};
     let sites = [1, 2].map(TestNode::new);
-    let (group, mut expected) = (group_of(&sites), Vec::<u8>::new());
+    let (group, mut expected) = (group_config(&sites), Vec::<u8>::new());
     for backends in [[Epoll, Auto], [Auto, Epoll]] {
         let servers = [0, 1].map(|it| sites[it].spawn_on(backends[it], &group));
         for (byte, server) in (1..).zip(&servers) {
             server.ready().wait().unwrap();
-            assert!(contents(server) == expected);
+            assert!(read_machine_state(server) == expected);
             // The command is larger than a socket accepts in one write.
             let command = vec![byte; 1 << 20];
             expected.extend(&command);
@@ -166,10 +166,10 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
         [(&sites[0], IoBackend::Auto), (&sites[1], IoBackend::Epoll)].map(|(site, backend)| {
             let io = IoConfig { backend, tls: Some(tls.clone()), ..site.io() };
             let host = HostHandle::spawn(site.config(), io).unwrap();
-            host.start(group_of(&sites), AppendMachine::default).wait().unwrap()
+            host.start(group_config(&sites), AppendMachine::default).wait().unwrap()
         });
     servers[0].submit("secret").wait().unwrap();
-    assert_eq!(contents(&servers[1]), b"secret");
+    assert_eq!(read_machine_state(&servers[1]), b"secret");
     let (mut plain, mut answer) =
         (std::net::TcpStream::connect(sites[0].port.address).unwrap(), [0]);
     plain.write_all(b"SUNSRAFT").unwrap();
@@ -189,7 +189,7 @@ fn kill_and_zero_from(site: &TestNode, server: &Handle<AppendMachine>, command: 
     let at = log.windows(command.len()).position(|it| it == command).unwrap() / BLOCK * BLOCK;
     let kept = SegmentView::parse(SegmentId(0), &log[..at]).batches.len() as u64;
     let covers = |slot: &[u8]| u64::from_le_bytes(slot[32..40].try_into().unwrap()) > kept;
-    run(wait_until(|| fs::read(&mark).unwrap().chunks(BLOCK).any(covers)));
+    run_test(wait_until(|| fs::read(&mark).unwrap().chunks(BLOCK).any(covers)));
     let killed = [mark, marker].map(|path| (fs::read(&path).unwrap(), path));
     server.host().stop().wait().unwrap();
     log[at..].fill(0);
@@ -201,7 +201,7 @@ fn kill_and_zero_from(site: &TestNode, server: &Handle<AppendMachine>, command: 
 #[test]
 fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
     let sites = [1, 2, 3].map(TestNode::new);
-    let group = group_of(&sites);
+    let group = group_config(&sites);
     let servers = sites.each_ref().map(|site| site.spawn(&group));
     for server in &servers {
         server.submit("all").wait().unwrap();
@@ -211,7 +211,7 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
     for number in 0..30 {
         servers[0].submit(format!("command-{number}")).wait().unwrap();
     }
-    let expected = contents(&servers[0]);
+    let expected = read_machine_state(&servers[0]);
     kill_and_zero_from(&sites[2], &servers[2], b"command-20");
     servers[0].host().stop().wait().unwrap();
 
@@ -220,7 +220,7 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
     fs::remove_dir_all(sites[2].io().directory).unwrap();
     let servers = [2, 1, 0].map(|at| sites[at].spawn(&group));
     for server in &servers {
-        assert_eq!(contents(server), expected);
+        assert_eq!(read_machine_state(server), expected);
     }
     for server in &servers {
         server.host().stop().wait().unwrap();
@@ -230,25 +230,25 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
 #[test]
 fn a_sole_host_starts_after_tail_loss_if_its_mark_is_deleted() {
     let site = TestNode::new(1);
-    let server = site.spawn(&group_of([&site]));
+    let server = site.spawn(&group_config([&site]));
     for command in ["kept", "lost command"] {
         server.submit(command).wait().unwrap();
     }
     kill_and_zero_from(&site, &server, b"lost command");
     HostHandle::spawn(site.config(), site.io()).unwrap_err();
     fs::remove_file(site.io().directory.join("log-end")).unwrap();
-    let server = site.spawn(&group_of([&site]));
-    assert_eq!(contents(&server), b"kept");
+    let server = site.spawn(&group_config([&site]));
+    assert_eq!(read_machine_state(&server), b"kept");
     server.host().stop().wait().unwrap();
 }
 
 #[test]
 fn a_host_in_the_callers_executor_frees_its_port_and_directory_when_it_stops() {
     let site = TestNode::new(1);
-    run(async {
+    run_test(async {
         for round in 1..=3 {
             let host = Host::open(site.config(), site.io()).await.unwrap();
-            let server = host.start(group_of([&site]), AppendMachine::default).await.unwrap();
+            let server = host.start(group_config([&site]), AppendMachine::default).await.unwrap();
             assert_eq!(server.submit([0]).await.unwrap(), round);
             host.stop().await.unwrap();
             TcpListener::bind(site.port.address).unwrap();
@@ -290,7 +290,7 @@ fn a_spawned_host_honours_thread_name_cpu_and_listen_address() {
     let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| allowed.is_set(cpu)).unwrap();
     let io = IoConfig { cpu: Some(cpu), listen: Some(elsewhere.address.to_string()), ..site.io() };
     let host = HostHandle::spawn(site.config(), io).unwrap();
-    let server = host.start(group_of([&site]), AppendMachine::default).wait().unwrap();
+    let server = host.start(group_config([&site]), AppendMachine::default).wait().unwrap();
     let seen = server.read_stale(|_| (thread::current(), sched_getaffinity(None).unwrap()));
     let (thread, cpus) = seen.wait().unwrap();
     assert_eq!((thread.name(), cpus.count(), cpus.is_set(cpu)), (Some("raft-host-7"), 1, true));
@@ -302,7 +302,7 @@ fn a_spawned_host_honours_thread_name_cpu_and_listen_address() {
 #[test]
 fn a_panic_of_the_state_machine_ends_the_host_and_answers_its_callers() {
     let site = TestNode::new(1);
-    let server = site.spawn(&group_of([&site]));
+    let server = site.spawn(&group_config([&site]));
     assert!(server.submit("panic").wait().unwrap_err().is_unknown());
     server.read_barrier().wait().unwrap_err();
 }

@@ -16,9 +16,9 @@ use crate::{api::members::Address, io::tls::Session};
 /// A byte stream over TCP or TLS. After a write that accepted nothing, the next must start with the same bytes.
 pub(super) struct Channel {
     pub socket: Socket,
-    /// A session whose handshake is complete.
+    /// The TLS session, with its handshake complete; `None` for plain TCP.
     #[cfg(feature = "tls")]
-    session: Option<RefCell<Session>>,
+    tls_session: Option<RefCell<Session>>,
 }
 
 impl Channel {
@@ -26,7 +26,7 @@ impl Channel {
         Self {
             socket,
             #[cfg(feature = "tls")]
-            session: None,
+            tls_session: None,
         }
     }
 
@@ -37,7 +37,7 @@ impl Channel {
         consume: impl FnOnce(&[u8]) -> T,
     ) -> Poll<io::Result<T>> {
         #[cfg(feature = "tls")]
-        if let Some(session) = &self.session {
+        if let Some(session) = &self.tls_session {
             let (mut session, mut is_open) = (session.borrow_mut(), true);
             while is_open && !session.has_input() {
                 is_open = ready!(self.socket.poll_read(context, |it| session.receive(it)))??;
@@ -50,7 +50,7 @@ impl Channel {
     /// Writes without blocking, and returns the number of bytes written. An error yields 0, and recurs on the next write.
     pub(super) fn write(&self, slices: &[IoSlice<'_>]) -> usize {
         #[cfg(feature = "tls")]
-        if let Some(session) = &self.session {
+        if let Some(session) = &self.tls_session {
             let written =
                 session.borrow_mut().poll_write(slices, |it| self.socket.write(it).into());
             return if let Poll::Ready(Ok(count)) = written { count } else { 0 };
@@ -64,7 +64,7 @@ impl Channel {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         #[cfg(feature = "tls")]
-        if let Some(session) = &self.session {
+        if let Some(session) = &self.tls_session {
             return session
                 .borrow_mut()
                 .poll_write(slices, |it| self.socket.poll_write(context, it));
@@ -96,12 +96,12 @@ impl Channel {
             }
         })
         .await?;
-        Ok(Self { socket, session: Some(session.into()) })
+        Ok(Self { socket, tls_session: Some(session.into()) })
     }
 
     /// Checks that the peer's certificate is valid for `address`.
     pub(super) fn check_peer_name(&self, address: &Address) -> Result<(), Fault> {
-        self.session
+        self.tls_session
             .as_ref()
             .map_or(Ok(()), |it| it.borrow().check_peer_name(address))
             .map_err(Fault::Refused)

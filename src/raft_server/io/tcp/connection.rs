@@ -31,7 +31,7 @@ pub(super) struct Connection {
     pub has_heard_goodbye: Cell<bool>,
     pub backlog: RefCell<SendQueue>,
     /// Wakes the writing task, which sleeps while the backlog is empty.
-    writer: Cell<Option<Waker>>,
+    writer_waker: Cell<Option<Waker>>,
     /// The reading and the writing task. Dropping them cancels them.
     tasks: RefCell<Vec<Task<()>>>,
     is_closed: Cell<bool>,
@@ -91,12 +91,12 @@ impl Connection {
         if self.has_said_goodbye.get() && self.has_heard_goodbye.get() {
             return Poll::Ready(Ok(()));
         }
-        self.writer.set(Some(context.waker().clone()));
+        self.writer_waker.set(Some(context.waker().clone()));
         Poll::Pending
     }
 
     pub(super) fn wake_writer(&self) {
-        if let Some(writer) = self.writer.take() {
+        if let Some(writer) = self.writer_waker.take() {
             writer.wake();
         }
     }
@@ -106,7 +106,7 @@ impl Connection {
         if let Some(channel) = self.channel.get() {
             channel.socket.shut_down();
         }
-        self.writer.take();
+        self.writer_waker.take();
         self.tasks.take();
         !self.is_closed.replace(true)
     }

@@ -10,7 +10,7 @@ use crate::api::members::Address;
 /// The most log lines between two calls of [`FaultLog::reset`].
 const LOG_LINES_MAX: usize = 64;
 
-/// Why frames may be lost.
+/// A transport fault that may cause frames to be lost.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
     #[error("cannot accept a connection: {0}")]
@@ -28,7 +28,7 @@ pub(super) enum Fault {
     #[error("the other end does not greet: it hangs, or is no Raft host")]
     GreetingTimeout,
     #[error("frames are dropped, because {} MiB wait to be sent", QUEUE_BYTES_MAX >> 20)]
-    Overflow,
+    SendQueueFull,
     #[error(transparent)]
     Protocol(#[from] WireError),
 }

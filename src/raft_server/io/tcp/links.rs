@@ -48,7 +48,7 @@ pub(super) struct ConnectionPool {
     /// The connection that carries frames to each address. Never a closing one. Aliases may share a connection.
     routes: RefCell<BTreeMap<Address, Rc<Connection>>>,
     pub inbox: RefCell<Inbox>,
-    log: RefCell<FaultLog>,
+    fault_log: RefCell<FaultLog>,
     sweep_count: Cell<u32>,
     /// Whether the listening sockets have been shut down, after which every accept fails.
     pub is_closing: Cell<bool>,
@@ -56,7 +56,7 @@ pub(super) struct ConnectionPool {
 
 impl ConnectionPool {
     pub(super) fn new(greeting: Greeting) -> Self {
-        let (connections, routes, inbox, log, sweep_count, is_closing) = Default::default();
+        let (connections, routes, inbox, fault_log, sweep_count, is_closing) = Default::default();
         Self {
             greeting,
             #[cfg(feature = "tls")]
@@ -64,7 +64,7 @@ impl ConnectionPool {
             connections,
             routes,
             inbox,
-            log,
+            fault_log,
             sweep_count,
             is_closing,
         }
@@ -78,7 +78,7 @@ impl ConnectionPool {
         let route = self.routes.borrow().get(to).cloned();
         let connection = route.unwrap_or_else(|| self.find_route(to));
         if !connection.backlog.borrow().has_capacity(&frame) {
-            return self.drop_frame(to, &Fault::Overflow);
+            return self.drop_frame(to, &Fault::SendQueueFull);
         }
         connection.send(Packet::frame(frame));
     }
@@ -86,7 +86,7 @@ impl ConnectionPool {
     /// Accepts connections until the transport closes.
     pub(super) async fn listen(self: Rc<Self>, listener: Listener) {
         loop {
-            while self.select(|it| it.dialled.is_none() && it.peer.get().is_none()).len()
+            while self.matching(|it| it.dialled.is_none() && it.peer.get().is_none()).len()
                 >= PENDING_GREETINGS_MAX
             {
                 sleep(ACCEPT_PAUSE).await;
@@ -110,11 +110,11 @@ impl ConnectionPool {
     pub(super) fn sweep_timeouts(&self) {
         self.sweep_count.update(|sweeps| (sweeps + 1) % LOG_MUTE_SECS);
         if self.sweep_count.get() == 0 {
-            self.log.borrow_mut().reset();
+            self.fault_log.borrow_mut().reset();
         }
         #[cfg(feature = "tls")]
         self.renew_certificates();
-        for connection in self.select(|it| it.channel.get().is_some()) {
+        for connection in self.matching(|it| it.channel.get().is_some()) {
             connection.age.update(|age| age.saturating_add(1));
             connection.idle.update(|idle| idle + 1);
             if connection.peer.get().is_none() && connection.age.get() > GREETING_TIMEOUT_SECS {
@@ -137,7 +137,7 @@ impl ConnectionPool {
 
     /// Returns the newest connection to `address`, or opens a new one if there is none.
     fn find_route(self: &Rc<Self>, to: &Address) -> Rc<Connection> {
-        let known = self.select(|it| it.peer_address() == Some(to) && !it.has_said_goodbye.get());
+        let known = self.matching(|it| it.peer_address() == Some(to) && !it.has_said_goodbye.get());
         let connection = known.last().cloned().unwrap_or_else(|| self.add(Some(to.clone())));
         self.routes.borrow_mut().insert(to.clone(), connection.clone());
         if known.is_empty() {
@@ -154,7 +154,7 @@ impl ConnectionPool {
     }
 
     async fn serve(self: Rc<Self>, connection: Rc<Connection>, socket: Socket) {
-        let remote = socket.remote();
+        let remote = socket.remote_address();
         #[cfg(feature = "tls")]
         let channel = match self.open_channel(&connection, socket).await {
             Ok(channel) => channel,
@@ -190,7 +190,7 @@ impl ConnectionPool {
                 }
                 burst += bytes.len();
                 while !bytes.is_empty() && items.last() != Some(&Decoded::Goodbye) {
-                    items.extend(decoder.next(&mut bytes)?);
+                    items.extend(decoder.next_packet(&mut bytes)?);
                 }
                 Ok(())
             };
@@ -224,7 +224,7 @@ impl ConnectionPool {
         // Close the connections from before the peer's restart, which stay open if it lost power.
         let is_earlier =
             |peer: &Greeting| peer.address == greeting.address && peer.life != greeting.life;
-        for earlier in self.select(|it| it.peer.get().is_some_and(is_earlier)) {
+        for earlier in self.matching(|it| it.peer.get().is_some_and(is_earlier)) {
             self.fail(&earlier, &Fault::Restarted);
         }
         let address = &connection.peer.get_or_init(|| greeting).address;
@@ -239,7 +239,8 @@ impl ConnectionPool {
                 self.close(&rival);
                 rival.backlog.borrow_mut().take().into_iter().for_each(|it| connection.send(it));
             }
-            // Both hosts dialled at once, and the lower address wins. An old dial loses, because the peer has abandoned it.
+            // If both hosts dialled at once, keep the lower address's connection, unless it is so old that the peer
+            // abandoned it.
             Some(rival)
                 if rival.age.get() <= GREETING_TIMEOUT_SECS
                     && self.greeting.address <= *address =>
@@ -261,7 +262,7 @@ impl ConnectionPool {
     }
 
     fn fail(&self, connection: &Rc<Connection>, fault: &Fault) {
-        let remote = connection.channel.get().map(|it| it.socket.remote());
+        let remote = connection.channel.get().map(|it| it.socket.remote_address());
         self.fail_with_remote(connection, fault, &remote.unwrap_or_default());
     }
 
@@ -291,7 +292,7 @@ impl ConnectionPool {
     }
 
     fn log_fault(&self, fault: &Fault, peer: Option<&Address>, remote: &str) {
-        self.log.borrow_mut().log_once(fault, &self.greeting.address, peer, remote);
+        self.fault_log.borrow_mut().log_once(fault, &self.greeting.address, peer, remote);
     }
 
     fn add(&self, dialled: Option<Address>) -> Rc<Connection> {
@@ -312,7 +313,7 @@ impl ConnectionPool {
         routes.extract_if(.., |_, it| Rc::ptr_eq(it, connection)).map(|route| route.0).collect()
     }
 
-    fn select(&self, is_wanted: impl Fn(&Connection) -> bool) -> Vec<Rc<Connection>> {
+    fn matching(&self, is_wanted: impl Fn(&Connection) -> bool) -> Vec<Rc<Connection>> {
         self.connections.borrow().iter().filter(|it| is_wanted(it)).cloned().collect()
     }
 }
@@ -344,7 +345,8 @@ impl ConnectionPool {
                 connection.outdated.update(|sweeps| sweeps.or(Some(0)));
             }
         }
-        for connection in self.select(|it| it.outdated.get().is_some() && it.peer.get().is_some()) {
+        for connection in self.matching(|it| it.outdated.get().is_some() && it.peer.get().is_some())
+        {
             connection.outdated.update(|sweeps| sweeps.map(|it| it + 1));
             if connection.outdated.get() > Some(IDLE_TIMEOUT_SECS) {
                 self.close(&connection);

@@ -26,7 +26,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 
 use self::links::{ConnectionPool, SWEEP_INTERVAL};
-use self::socket::Port;
+use self::socket::ListeningPort;
 use self::wire::Greeting;
 use super::clock::SystemClock;
 use super::refusal::os_error;
@@ -48,7 +48,7 @@ const CLOSE_WAIT_MILLIS: u32 = 200;
 /// the feature `tls`, `bind_tls` does both.
 pub struct TcpTransport {
     links: Rc<ConnectionPool>,
-    ports: Vec<Port>,
+    ports: Vec<ListeningPort>,
     /// The accept tasks and the timeout sweep, which run until dropped.
     tasks: Vec<Task<()>>,
 }
@@ -62,7 +62,7 @@ impl TcpTransport {
     /// # Panics
     /// Outside a glommio executor or [`IoBackend::run`](crate::IoBackend::run).
     pub async fn bind(listen: &str, advertised: &Address) -> Result<Self, Error> {
-        Self::listen(listen, ConnectionPool::new(greeting(advertised)?)).await
+        Self::listen(listen, ConnectionPool::new(build_greeting(advertised)?)).await
     }
 
     /// As [`bind`](Self::bind), but with mutual TLS on every connection.
@@ -78,7 +78,7 @@ impl TcpTransport {
         advertised: &Address,
         tls: &TlsConfig,
     ) -> Result<Self, Error> {
-        let mut links = ConnectionPool::new(greeting(advertised)?);
+        let mut links = ConnectionPool::new(build_greeting(advertised)?);
         links.certificates = Some(Certificates::watch(tls, advertised)?);
         Self::listen(listen, links).await
     }
@@ -87,7 +87,7 @@ impl TcpTransport {
         check_port(listen, "IoConfig::listen")?;
         let _watchdog = watch_executor();
         let refused = |error| cannot_listen(listen, &error);
-        let ports = Port::bind_all(listen).await.map_err(refused)?;
+        let ports = ListeningPort::bind_all(listen).await.map_err(refused)?;
         let links = Rc::new(links);
         let mut transport = Self { links: links.clone(), ports, tasks: Vec::new() };
         for port in &transport.ports {
@@ -114,7 +114,7 @@ impl Transport for TcpTransport {
     }
 
     fn check_address(address: &Address) -> Result<(), String> {
-        address::check(address.as_str())
+        address::check_syntax(address.as_str())
     }
 
     async fn close(mut self) {
@@ -145,7 +145,7 @@ impl fmt::Debug for TcpTransport {
     }
 }
 
-fn greeting(advertised: &Address) -> Result<Greeting, Error> {
+fn build_greeting(advertised: &Address) -> Result<Greeting, Error> {
     advertised.check()?;
     check_port(advertised.as_str(), "the host's address")?;
     Ok(Greeting { life: SystemClock.seed(), address: advertised.clone() })

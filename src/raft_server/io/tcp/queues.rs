@@ -11,7 +11,6 @@ use crate::parts::Arrival;
 pub(super) const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The bytes charged per frame beyond its size, so that tiny frames are bounded too.
 const FRAME_OVERHEAD: usize = 256;
-/// The maximum number of packets written in one system call.
 const PACKETS_PER_WRITE: usize = 32;
 
 /// The queue of packets not yet written to one socket.
@@ -19,7 +18,7 @@ const PACKETS_PER_WRITE: usize = 32;
 pub(super) struct SendQueue {
     packets: VecDeque<Packet>,
     /// The bytes of the first packet that are written.
-    written: usize,
+    written_bytes: usize,
     /// The size of `packets`, including the per-frame overhead.
     bytes: usize,
 }
@@ -51,26 +50,28 @@ impl SendQueue {
 
     /// Removes and returns all packets. None may be partly written.
     pub(super) fn take(&mut self) -> VecDeque<Packet> {
-        assert_eq!(self.written, 0, "a part of a packet cannot be sent elsewhere");
+        assert_eq!(self.written_bytes, 0, "a part of a packet cannot be sent elsewhere");
         std::mem::take(self).packets
     }
 
-    /// Passes the next bytes to `write`.
+    /// Passes the next queued bytes to `write`, as I/O slices.
     pub(super) fn with_slices<T>(&self, write: impl FnOnce(&[IoSlice<'_>]) -> T) -> T {
         let mut slices = [IoSlice::new(&[]); 2 * PACKETS_PER_WRITE];
         for (pair, packet) in slices.as_chunks_mut().0.iter_mut().zip(&self.packets) {
             *pair = [IoSlice::new(&packet.head), IoSlice::new(&packet.body)];
         }
         let mut slices = &mut slices[..2 * self.packets.len().min(PACKETS_PER_WRITE)];
-        IoSlice::advance_slices(&mut slices, self.written);
+        IoSlice::advance_slices(&mut slices, self.written_bytes);
         write(slices)
     }
 
     /// Consumes `count` bytes that were written to the socket.
     pub(super) fn advance(&mut self, count: usize) {
-        self.written += count;
-        while let Some(packet) = self.packets.pop_front_if(|first| first.size() <= self.written) {
-            self.written -= packet.size();
+        self.written_bytes += count;
+        while let Some(packet) =
+            self.packets.pop_front_if(|first| first.size() <= self.written_bytes)
+        {
+            self.written_bytes -= packet.size();
             self.bytes -= packet.body.len() + FRAME_OVERHEAD;
         }
     }

@@ -27,12 +27,12 @@ const UNACKNOWLEDGED_MILLIS_MAX: u32 = 5_000;
 /// How often to try binding a port. A killed process keeps its port until the kernel has torn down its `io_uring`.
 const BIND_ATTEMPTS: u32 = 100;
 const BIND_PAUSE: Duration = Duration::from_millis(10);
-const READ_BYTES: usize = 64 << 10;
+const BUFFER_LEN: usize = 64 << 10;
 
 /// A listening socket, which frees its port when it is dropped.
-pub(super) struct Port(net::TcpListener);
+pub(super) struct ListeningPort(net::TcpListener);
 
-/// The executor's copy of a [`Port`].
+/// The executor's copy of a [`ListeningPort`].
 pub(super) enum Listener {
     Glommio(TcpListener),
     Epoll(Async<net::TcpListener>),
@@ -49,14 +49,14 @@ trait Stream: AsyncBufRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncBufRead + AsyncWrite + Unpin> Stream for S {}
 
-impl Port {
+impl ListeningPort {
     /// Listens on each address of `name` that is this machine's.
     pub(super) async fn bind_all(name: &str) -> io::Result<Vec<Self>> {
         let (mut ports, mut failure) = (Vec::new(), no_address_error());
         for address in resolve(name).await? {
             match Self::bind(address).await {
                 Ok(port) => ports.push(port),
-                // Two hosts must not share a name by taking one of its addresses each.
+                // Fail if any address is in use. Otherwise two hosts could share a host name by binding one address each.
                 Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(error),
                 Err(error) => failure = error,
             }
@@ -87,7 +87,7 @@ impl Port {
 }
 
 /// Shuts the socket down, because a pending `io_uring` accept would keep it listening even after a close.
-impl Drop for Port {
+impl Drop for ListeningPort {
     fn drop(&mut self) {
         _ = rustix::net::shutdown(&self.0, Shutdown::Read);
     }
@@ -97,8 +97,8 @@ impl Listener {
     /// Waits for a connection. Returns `None` if its other end has gone already.
     pub(super) async fn accept(&self) -> io::Result<Option<Socket>> {
         Ok(match self {
-            Self::Glommio(listener) => Socket::on_glommio(listener.accept().await?).ok(),
-            Self::Epoll(listener) => Socket::on_epoll(listener.accept().await?.0).ok(),
+            Self::Glommio(listener) => Socket::from_glommio_stream(listener.accept().await?).ok(),
+            Self::Epoll(listener) => Socket::from_epoll_stream(listener.accept().await?.0).ok(),
         })
     }
 }
@@ -114,9 +114,9 @@ impl Socket {
         for address in addresses {
             let connect = async {
                 if is_on_epoll() {
-                    Self::on_epoll(Async::<net::TcpStream>::connect(address).await?)
+                    Self::from_epoll_stream(Async::<net::TcpStream>::connect(address).await?)
                 } else {
-                    Self::on_glommio(TcpStream::connect(address).await?)
+                    Self::from_glommio_stream(TcpStream::connect(address).await?)
                 }
             };
             let timeout = async {
@@ -132,12 +132,12 @@ impl Socket {
     }
 
     /// Wraps a glommio stream with a buffer, so that receives go through `io_uring` without extra system calls.
-    fn on_glommio(stream: TcpStream) -> io::Result<Self> {
-        Self::new(stream.as_raw_fd(), Box::new(stream.buffered_with(Preallocated::new(READ_BYTES))))
+    fn from_glommio_stream(stream: TcpStream) -> io::Result<Self> {
+        Self::new(stream.as_raw_fd(), Box::new(stream.buffered_with(Preallocated::new(BUFFER_LEN))))
     }
 
-    fn on_epoll(stream: Async<net::TcpStream>) -> io::Result<Self> {
-        Self::new(stream.as_raw_fd(), Box::new(BufReader::with_capacity(READ_BYTES, stream)))
+    fn from_epoll_stream(stream: Async<net::TcpStream>) -> io::Result<Self> {
+        Self::new(stream.as_raw_fd(), Box::new(BufReader::with_capacity(BUFFER_LEN, stream)))
     }
 
     fn new(descriptor: RawFd, stream: Box<dyn Stream>) -> io::Result<Self> {
@@ -154,7 +154,7 @@ impl Socket {
     }
 
     /// The other end's IP address and port, for the log.
-    pub(super) fn remote(&self) -> String {
+    pub(super) fn remote_address(&self) -> String {
         let address = getpeername(self).ok().flatten().and_then(|it| SocketAddr::try_from(it).ok());
         address.map_or_else(|| "unknown".to_owned(), |address| address.to_string())
     }

@@ -15,7 +15,7 @@ use super::queues::QUEUE_BYTES_MAX;
 use super::socket::Socket;
 use super::wire::{Packet, WireError};
 use super::*;
-use crate::io::tests::{ReservedPort, run, wait_until};
+use crate::io::tests::{ReservedPort, run_test, wait_until};
 use crate::parts::FRAME_BYTES_MAX;
 
 /// A transport, and a port that stays reserved for it while it is down.
@@ -49,7 +49,7 @@ impl Endpoint {
         poll_fn(|context| self.transport.poll_receive(context)).await
     }
 
-    async fn expect(&mut self, frame: &[u8]) {
+    async fn expect_frame(&mut self, frame: &[u8]) {
         assert_eq!(self.receive().await, Arrival::Frame(frame.to_vec()));
     }
 
@@ -74,11 +74,11 @@ impl Endpoint {
 }
 
 /// Exchanges one frame in each direction, checking that neither endpoint reports a disconnect first.
-async fn exchange(a: &mut Endpoint, b: &mut Endpoint) {
+async fn exchange_frames(a: &mut Endpoint, b: &mut Endpoint) {
     a.send(&b.address, b"ping");
-    b.expect(b"ping").await;
+    b.expect_frame(b"ping").await;
     b.send(&a.address, b"pong");
-    a.expect(b"pong").await;
+    a.expect_frame(b"pong").await;
 }
 
 /// The bytes of a connection from `address` that carries `frame`.
@@ -95,7 +95,7 @@ async fn wait_closed(mut stream: Async<TcpStream>) {
 
 #[test]
 fn frames_of_every_size_arrive_in_order_and_answers_use_the_same_connection() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         let mut random = fastrand::Rng::with_seed(1);
         let frames = [0, 1, 70_000, FRAME_BYTES_MAX, 0, 300].map(|size| {
@@ -109,26 +109,26 @@ fn frames_of_every_size_arrive_in_order_and_answers_use_the_same_connection() {
         for frame in frames {
             assert!(b.receive().await == Arrival::Frame(frame), "a frame differs");
         }
-        exchange(&mut b, &mut a).await;
+        exchange_frames(&mut b, &mut a).await;
         assert_eq!((a.connections(), b.connections()), (1, 1));
     });
 }
 
 #[test]
 fn a_frame_is_in_the_socket_when_send_returns() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
         a.send(&b.address, b"at once");
         drop(a.transport);
-        b.expect(b"at once").await;
+        b.expect_frame(b"at once").await;
         b.expect_disconnect(&a.address).await;
     });
 }
 
 #[test]
 fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
-    run(async {
+    run_test(async {
         for head_start in 0..8 {
             let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
             a.send(&b.address, b"from a");
@@ -136,26 +136,26 @@ fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
                 sleep(Duration::ZERO).await;
             }
             b.send(&a.address, b"from b");
-            a.expect(b"from b").await;
-            b.expect(b"from a").await;
+            a.expect_frame(b"from b").await;
+            b.expect_frame(b"from a").await;
             wait_until(|| (a.connections(), b.connections()) == (1, 1)).await;
-            exchange(&mut a, &mut b).await;
+            exchange_frames(&mut a, &mut b).await;
         }
     });
 }
 
 #[test]
 fn a_host_is_reached_by_an_alias_and_by_itself() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         // Use `127.1` as the alias, because `localhost` may also resolve to an address that this test has not reserved.
         let alias = Address::from(format!("127.1:{}", b.port.address.port()));
         a.send(&alias, b"by alias");
-        b.expect(b"by alias").await;
-        exchange(&mut b, &mut a).await;
+        b.expect_frame(b"by alias").await;
+        exchange_frames(&mut b, &mut a).await;
         assert_eq!((a.connections(), b.connections()), (1, 1));
         a.send(&a.address.clone(), b"to itself");
-        a.expect(b"to itself").await;
+        a.expect_frame(b"to itself").await;
         let address = b.address.clone();
         let _port = b.close().await;
         let lost = [a.receive().await, a.receive().await];
@@ -165,10 +165,10 @@ fn a_host_is_reached_by_an_alias_and_by_itself() {
 
 #[test]
 fn each_address_of_a_name_is_tried() {
-    run(async {
+    run_test(async {
         let (down, up) = (ReservedPort::new(), Endpoint::new().await);
         let socket = Socket::connect_any(vec![down.address, up.port.address]).await.unwrap();
-        assert_eq!(socket.remote(), up.address.as_str());
+        assert_eq!(socket.remote_address(), up.address.as_str());
         assert!(rustix::net::sockopt::tcp_nodelay(&socket).unwrap());
         assert!(rustix::net::sockopt::tcp_user_timeout(&socket).unwrap() > 0);
     });
@@ -176,9 +176,9 @@ fn each_address_of_a_name_is_tried() {
 
 #[test]
 fn ipv6_works_where_the_machine_has_it_and_is_refused_clearly_elsewhere() {
-    run(async {
+    run_test(async {
         if let Ok(port) = ReservedPort::bind("[::1]:0".parse::<SocketAddr>().unwrap()) {
-            exchange(&mut Endpoint::new().await, &mut Endpoint::bind(port).await).await;
+            exchange_frames(&mut Endpoint::new().await, &mut Endpoint::bind(port).await).await;
         } else {
             let error = TcpTransport::bind("[::1]:0", &"[::1]:0".into()).await.unwrap_err();
             assert!(error.to_string().contains("set IoConfig::listen"), "{error}");
@@ -188,51 +188,51 @@ fn ipv6_works_where_the_machine_has_it_and_is_refused_clearly_elsewhere() {
 
 #[test]
 fn a_refused_dial_is_reported_and_a_restarted_peer_gets_the_next_frame() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
         let (address, port) = (b.address.clone(), b.close().await);
         a.expect_disconnect(&address).await;
         a.send(&address, b"lost");
         a.expect_disconnect(&address).await;
         assert_eq!(a.connections(), 0, "only a frame causes a dial");
-        exchange(&mut a, &mut Endpoint::bind(port).await).await;
+        exchange_frames(&mut a, &mut Endpoint::bind(port).await).await;
     });
 }
 
 #[test]
 fn a_restarted_peers_greeting_closes_its_old_connection() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         let old = a.connect_raw(&connection_bytes(&b.address, b"old")).await;
-        a.expect(b"old").await;
+        a.expect_frame(b"old").await;
         b.send(&a.address, b"new");
         a.expect_disconnect(&b.address).await;
-        a.expect(b"new").await;
+        a.expect_frame(b"new").await;
         wait_closed(old).await;
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
     });
 }
 
 #[test]
 fn closing_sends_what_is_queued() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
         // Queue the frame without writing it, to simulate a full socket buffer.
         let connection = a.transport.links.connections.borrow()[0].clone();
         connection.backlog.borrow_mut().push(Packet::frame(b"last".to_vec()));
         connection.wake_writer();
         a.close().await;
-        b.expect(b"last").await;
+        b.expect_frame(b"last").await;
     });
 }
 
 #[test]
 fn foreign_clients_and_bad_frames_end_only_their_connection() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
         for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"PING\r\n", b"SUNSRAFT\x02\0\0\0"] {
             wait_closed(a.connect_raw(bytes).await).await;
         }
@@ -241,14 +241,14 @@ fn foreign_clients_and_bad_frames_end_only_their_connection() {
         *bytes.last_mut().unwrap() ^= 1;
         wait_closed(a.connect_raw(&bytes).await).await;
         a.expect_disconnect(&third.address.into()).await;
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
         assert_eq!(a.connections(), 1);
     });
 }
 
 #[test]
 fn dialling_a_non_raft_server_reports_a_disconnect() {
-    run(async {
+    run_test(async {
         let mut a = Endpoint::new().await;
         let stranger = Async::<TcpListener>::bind(([127, 0, 0, 1], 0)).unwrap();
         let address = Address::from(stranger.get_ref().local_addr().unwrap());
@@ -266,36 +266,36 @@ fn dialling_a_non_raft_server_reports_a_disconnect() {
 
 #[test]
 fn an_idle_close_is_silent_and_loses_no_frames() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
         a.sweep_timeouts(IDLE_TIMEOUT_SECS + 1);
         b.send(&a.address, b"crossing");
-        a.expect(b"crossing").await;
+        a.expect_frame(b"crossing").await;
         wait_until(|| (a.connections(), b.connections()) == (0, 0)).await;
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
     });
 }
 
 #[test]
 fn a_connection_is_not_idle_while_a_slow_link_takes_its_backlog() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
         let connection = a.transport.links.connections.borrow()[0].clone();
         for _ in 0..3 {
             connection.backlog.borrow_mut().push(Packet::frame(b"queued long ago".to_vec()));
             a.sweep_timeouts(IDLE_TIMEOUT_SECS / 2 + 1);
             assert!(!connection.has_said_goodbye.get());
             connection.wake_writer();
-            b.expect(b"queued long ago").await;
+            b.expect_frame(b"queued long ago").await;
         }
     });
 }
 
 #[test]
 fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         let fitting = QUEUE_BYTES_MAX / FRAME_BYTES_MAX - 1;
         for size in vec![FRAME_BYTES_MAX; fitting + 2].into_iter().chain([FRAME_BYTES_MAX + 1]) {
@@ -305,13 +305,13 @@ fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
         for _ in 0..fitting {
             assert!(matches!(b.receive().await, Arrival::Frame(it) if it.len() == FRAME_BYTES_MAX));
         }
-        exchange(&mut a, &mut b).await;
+        exchange_frames(&mut a, &mut b).await;
     });
 }
 
 #[test]
 fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
-    run(async {
+    run_test(async {
         let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         let links = b.transport.links.clone();
         links.inbox.borrow_mut().push(Arrival::Frame(vec![0; QUEUE_BYTES_MAX]));
@@ -319,13 +319,13 @@ fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
         wait_until(|| a.transport.links.connections.borrow()[0].peer.get().is_some()).await;
         assert!(matches!(b.receive().await, Arrival::Frame(it) if it.len() == QUEUE_BYTES_MAX));
         assert_eq!(future::poll_once(b.receive()).await, None);
-        b.expect(b"held back").await;
+        b.expect_frame(b"held back").await;
     });
 }
 
 #[test]
 fn an_address_that_cannot_be_bound_is_refused_with_a_remedy() {
-    run(async {
+    run_test(async {
         let first = Endpoint::new().await;
         let used = first.address.as_str();
         for (listen, advertised, remedy) in [
@@ -353,7 +353,7 @@ fn the_log_names_each_kind_of_fault_once_for_each_peer() {
     let mut note = |fault: Fault, peer| log.log_once(&fault, &own, peer, "c:1");
     assert!(note(WireError::BadMagic.into(), None));
     assert!(!note(WireError::BadMagic.into(), None));
-    assert!(note(WireError::Version(2).into(), None));
+    assert!(note(WireError::UnknownVersion(2).into(), None));
     assert!(note(WireError::BadMagic.into(), Some(&peer)));
     log.reset();
     assert!(log.log_once(&WireError::BadMagic.into(), &own, None, "c:1"));

@@ -15,7 +15,7 @@ const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 12;
 const GREETING_BYTES_MAX: usize = 8 + Address::BYTES_MAX;
 /// A special length value, meaning that the sender sends nothing more on this connection.
-const GOODBYE: u32 = u32::MAX;
+const GOODBYE_MARKER: u32 = u32::MAX;
 
 /// Why the bytes of a connection cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,15 +23,15 @@ pub(super) enum WireError {
     #[error("the other end is no Raft host: check the addresses and ports")]
     BadMagic,
     #[error("the other end speaks TLS: set IoConfig::tls on all hosts or on none")]
-    Tls,
+    UnexpectedTls,
     #[error("the other end speaks version {0}, and this host {VERSION}: upgrade the older program")]
-    Version(u32),
+    UnknownVersion(u32),
     #[error("the greeting is malformed")]
-    Greeting,
+    BadGreeting,
     #[error("a frame of {bytes} bytes is larger than the limit of {max}")]
     TooLarge { bytes: usize, max: usize },
     #[error("a frame's checksum is wrong: the network or a machine's memory damages data")]
-    Checksum,
+    BadChecksum,
 }
 
 /// The first message on a connection, which identifies the sender.
@@ -48,7 +48,6 @@ pub(super) struct Packet {
     pub body: Vec<u8>,
 }
 
-/// A decoded packet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decoded {
     Greeting(Greeting),
@@ -59,7 +58,7 @@ pub(super) enum Decoded {
 /// Decodes packets from a byte stream, regardless of how reads split it.
 #[derive(Default)]
 pub(super) struct Decoder {
-    stage: Stage,
+    stage: DecodeStage,
     header: [u8; HEADER_BYTES],
     /// The number of bytes of `head` received so far. A complete header has already been verified.
     header_bytes: usize,
@@ -67,7 +66,7 @@ pub(super) struct Decoder {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Stage {
+enum DecodeStage {
     #[default]
     Preamble,
     Greeting,
@@ -99,7 +98,7 @@ impl Packet {
     }
 
     pub(super) fn goodbye() -> Self {
-        Self::new(GOODBYE, Vec::new())
+        Self::new(GOODBYE_MARKER, Vec::new())
     }
 
     fn new(length: u32, body: Vec<u8>) -> Self {
@@ -119,8 +118,8 @@ impl Packet {
 
 impl Decoder {
     /// Takes bytes from the front of `bytes` until an item is complete. Returns `None` if they run out before.
-    pub(super) fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<Decoded>, WireError> {
-        if self.stage == Stage::Preamble && !self.take_preamble(bytes)? {
+    pub(super) fn next_packet(&mut self, bytes: &mut &[u8]) -> Result<Option<Decoded>, WireError> {
+        if self.stage == DecodeStage::Preamble && !self.take_preamble(bytes)? {
             return Ok(None);
         }
         if self.header_bytes < HEADER_BYTES {
@@ -128,13 +127,15 @@ impl Decoder {
                 return Ok(None);
             }
             if crc32c(&self.header[..8]) != self.header_u32(2) {
-                return Err(WireError::Checksum);
+                return Err(WireError::BadChecksum);
             }
         }
         let max = match self.stage {
-            Stage::Frames if self.header_u32(0) == GOODBYE => return Ok(Some(Decoded::Goodbye)),
-            Stage::Frames => FRAME_BYTES_MAX,
-            Stage::Preamble | Stage::Greeting => GREETING_BYTES_MAX,
+            DecodeStage::Frames if self.header_u32(0) == GOODBYE_MARKER => {
+                return Ok(Some(Decoded::Goodbye));
+            }
+            DecodeStage::Frames => FRAME_BYTES_MAX,
+            DecodeStage::Preamble | DecodeStage::Greeting => GREETING_BYTES_MAX,
         };
         let length = self.header_u32(0) as usize;
         if length > max {
@@ -144,14 +145,14 @@ impl Decoder {
             return Ok(None);
         }
         if crc32c(&self.body) != self.header_u32(1) {
-            return Err(WireError::Checksum);
+            return Err(WireError::BadChecksum);
         }
         self.header_bytes = 0;
         let body = std::mem::take(&mut self.body);
-        if std::mem::replace(&mut self.stage, Stage::Frames) == Stage::Frames {
+        if std::mem::replace(&mut self.stage, DecodeStage::Frames) == DecodeStage::Frames {
             return Ok(Some(Decoded::Frame(body)));
         }
-        Ok(Some(Decoded::Greeting(Greeting::decode(&body).ok_or(WireError::Greeting)?)))
+        Ok(Some(Decoded::Greeting(Greeting::decode(&body).ok_or(WireError::BadGreeting)?)))
     }
 
     /// Parses the magic and version. Fails at the first wrong byte, because a foreign client may send only a few.
@@ -160,22 +161,22 @@ impl Decoder {
         if !MAGIC.starts_with(&self.header[..self.header_bytes.min(MAGIC.len())]) {
             // A TLS record begins with its type, 21 for an alert and 22 for a handshake.
             return Err(if matches!(self.header[0], 21 | 22) {
-                WireError::Tls
+                WireError::UnexpectedTls
             } else {
                 WireError::BadMagic
             });
         }
         if is_complete {
             if self.header_u32(2) != VERSION {
-                return Err(WireError::Version(self.header_u32(2)));
+                return Err(WireError::UnknownVersion(self.header_u32(2)));
             }
-            (self.stage, self.header_bytes) = (Stage::Greeting, 0);
+            (self.stage, self.header_bytes) = (DecodeStage::Greeting, 0);
         }
         Ok(is_complete)
     }
 
     fn take_header(&mut self, bytes: &mut &[u8]) -> bool {
-        let part = take(bytes, HEADER_BYTES - self.header_bytes);
+        let part = take_prefix(bytes, HEADER_BYTES - self.header_bytes);
         self.header[self.header_bytes..][..part.len()].copy_from_slice(part);
         self.header_bytes += part.len();
         self.header_bytes == HEADER_BYTES
@@ -183,7 +184,7 @@ impl Decoder {
 
     /// Buffers body bytes. Allocates at most twice the bytes received, whatever length the header claims.
     fn take_body(&mut self, bytes: &mut &[u8], length: usize) -> bool {
-        let part = take(bytes, length - self.body.len());
+        let part = take_prefix(bytes, length - self.body.len());
         let needed = self.body.len() + part.len();
         if needed > self.body.capacity() {
             self.body.reserve_exact((2 * needed).min(length) - self.body.len());
@@ -197,7 +198,7 @@ impl Decoder {
     }
 }
 
-fn take<'a>(bytes: &mut &'a [u8], count_max: usize) -> &'a [u8] {
+fn take_prefix<'a>(bytes: &mut &'a [u8], count_max: usize) -> &'a [u8] {
     let part;
     (part, *bytes) = bytes.split_at(count_max.min(bytes.len()));
     part
@@ -207,7 +208,7 @@ fn take<'a>(bytes: &mut &'a [u8], count_max: usize) -> &'a [u8] {
 mod tests {
     use super::*;
 
-    fn greeting() -> Greeting {
+    fn sample_greeting() -> Greeting {
         Greeting { life: 0x0102, address: "a:1".into() }
     }
 
@@ -215,16 +216,16 @@ mod tests {
         packets.into_iter().flat_map(|it| [it.head.to_vec(), it.body].concat()).collect()
     }
 
-    fn sample() -> Vec<u8> {
+    fn sample_stream() -> Vec<u8> {
         let rest = [Packet::frame(b"xy".to_vec()), Packet::frame(Vec::new()), Packet::goodbye()];
-        bytes_of(greeting().encode().into_iter().chain(rest))
+        bytes_of(sample_greeting().encode().into_iter().chain(rest))
     }
 
-    fn decode(bytes: &[u8], cut: usize) -> Result<Vec<Decoded>, WireError> {
+    fn decode_in_chunks(bytes: &[u8], cut: usize) -> Result<Vec<Decoded>, WireError> {
         let (mut decoder, mut items) = (Decoder::default(), Vec::new());
         for mut part in bytes.chunks(cut) {
             while !part.is_empty() {
-                items.extend(decoder.next(&mut part)?);
+                items.extend(decoder.next_packet(&mut part)?);
             }
         }
         Ok(items)
@@ -232,7 +233,7 @@ mod tests {
 
     #[test]
     fn encoding_matches_the_version_1_golden_file() {
-        let hex: Vec<_> = sample().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: Vec<_> = sample_stream().iter().map(|byte| format!("{byte:02x}")).collect();
         expect_test::expect_file!["../../../../schema/raft-connection.hex"]
             .assert_eq(&(hex.join(" ") + "\n"));
     }
@@ -240,35 +241,38 @@ mod tests {
     #[test]
     fn decoding_is_independent_of_read_boundaries() {
         let frames = [b"xy".to_vec(), Vec::new()].map(Decoded::Frame);
-        let items: Vec<Decoded> = [Decoded::Greeting(greeting())]
+        let items: Vec<Decoded> = [Decoded::Greeting(sample_greeting())]
             .into_iter()
             .chain(frames)
             .chain([Decoded::Goodbye])
             .collect();
-        for cut in 1..=sample().len() {
-            assert_eq!(decode(&sample(), cut).as_ref(), Ok(&items), "cut {cut}");
+        for cut in 1..=sample_stream().len() {
+            assert_eq!(decode_in_chunks(&sample_stream(), cut).as_ref(), Ok(&items), "cut {cut}");
         }
     }
 
     #[test]
     fn every_flipped_bit_is_an_error_without_further_bytes() {
-        for bit in 0..8 * sample().len() {
-            let mut bytes = sample();
+        for bit in 0..8 * sample_stream().len() {
+            let mut bytes = sample_stream();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode(&bytes, 5).is_err(), "bit {bit}");
+            assert!(decode_in_chunks(&bytes, 5).is_err(), "bit {bit}");
         }
     }
 
     #[test]
     fn each_error_names_its_cause() {
-        assert_eq!(decode(&[22, 3], 1), Err(WireError::Tls));
-        assert_eq!(decode(b"G", 1), Err(WireError::BadMagic));
-        assert_eq!(decode(b"SUNSRAFT\x02\0\0\0", 1), Err(WireError::Version(2)));
+        assert_eq!(decode_in_chunks(&[22, 3], 1), Err(WireError::UnexpectedTls));
+        assert_eq!(decode_in_chunks(b"G", 1), Err(WireError::BadMagic));
+        assert_eq!(decode_in_chunks(b"SUNSRAFT\x02\0\0\0", 1), Err(WireError::UnknownVersion(2)));
         let after = |sound: usize, packet| {
-            decode(&bytes_of(greeting().encode().into_iter().take(sound).chain([packet])), 1)
+            decode_in_chunks(
+                &bytes_of(sample_greeting().encode().into_iter().take(sound).chain([packet])),
+                1,
+            )
         };
         for body in [&b"short"[..], b"12345678", b"12345678\xff"] {
-            assert_eq!(after(1, Packet::frame(body.to_vec())), Err(WireError::Greeting));
+            assert_eq!(after(1, Packet::frame(body.to_vec())), Err(WireError::BadGreeting));
         }
         for (sound, max) in [(1, GREETING_BYTES_MAX), (2, FRAME_BYTES_MAX)] {
             let claim = Packet::new(u32::try_from(max + 1).unwrap(), Vec::new());
@@ -279,8 +283,8 @@ mod tests {
     #[test]
     fn memory_grows_with_the_bytes_that_come_and_not_with_the_claimed_length() {
         let claim = Packet::new(u32::try_from(FRAME_BYTES_MAX).unwrap(), vec![0; 100]);
-        let mut decoder = Decoder { stage: Stage::Frames, ..Decoder::default() };
-        assert_eq!(decoder.next(&mut &bytes_of([claim])[..]), Ok(None));
+        let mut decoder = Decoder { stage: DecodeStage::Frames, ..Decoder::default() };
+        assert_eq!(decoder.next_packet(&mut &bytes_of([claim])[..]), Ok(None));
         assert!(decoder.body.capacity() <= 200);
     }
 }

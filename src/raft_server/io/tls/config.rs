@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use sunstar_tls::{NodeFiles, NodeTls, Requirements, TlsError};
+use sunstar_tls::{CertRequirements, NodeFiles, NodeTls, TlsError};
 
 use crate::api::error::Error;
 use crate::api::members::Address;
@@ -46,13 +46,13 @@ impl TlsConfig {
         self.files.paths()
     }
 
-    /// Reads the files, and checks the certificate as the hosts that dial `address` will.
+    /// Reads the TLS files, and validates the certificate in the same way as peers that connect to `address` will.
     pub(super) fn load(&self, address: Option<&Address>) -> Result<NodeTls, Error> {
         let unusable = |error: TlsError| os_error(format!("cannot use TLS with {error}"));
         let node_addresses = address.iter().map(|it| it.as_str().to_owned()).collect();
-        let audience = Requirements { node_addresses, ..Requirements::default() };
+        let audience = CertRequirements { node_addresses, ..CertRequirements::default() };
         let tls = NodeTls::load(&self.files, &audience).map_err(unusable)?;
-        if tls.is_nonstandard {
+        if tls.nonstandard_cert {
             let cause = "a host's certificate needs a subjectAltName, and both serverAuth and clientAuth in any \
                          extendedKeyUsage";
             return Err(unusable(TlsError {

@@ -26,13 +26,11 @@ type FileContents = Vec<Option<Vec<u8>>>;
 /// The certificates with which a transport begins its sessions.
 pub(crate) struct Certificates {
     current: RefCell<NodeTls>,
-    renewed: mpsc::Receiver<NodeTls>,
-    /// Dropping this sender ends the thread.
-    _running: mpsc::Sender<()>,
+    renewal_receiver: mpsc::Receiver<NodeTls>,
+    _stop_on_drop: mpsc::Sender<()>,
 }
 
-/// Polls the certificate files on the background thread.
-struct Watcher {
+struct CertificateWatcher {
     config: TlsConfig,
     address: Address,
     /// The files as they were just before the certificates in use were loaded.
@@ -44,8 +42,8 @@ struct Watcher {
 impl Certificates {
     /// Loads the certificates of the host at `address`, and begins to watch their files.
     pub(crate) fn watch(config: &TlsConfig, address: &Address) -> Result<Self, Error> {
-        let (mut watcher, current) = Watcher::new(config, address)?;
-        let ((sender, renewed), (running, rest)) = (mpsc::channel(), mpsc::channel());
+        let (mut watcher, current) = CertificateWatcher::new(config, address)?;
+        let ((sender, renewal_receiver), (running, rest)) = (mpsc::channel(), mpsc::channel());
         let watch = move || {
             while rest.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Some(tls) = watcher.reload_if_changed() {
@@ -56,12 +54,12 @@ impl Certificates {
         thread::Builder::new().name("raft-tls".to_owned()).spawn(watch).map_err(|error| {
             os_error(format!("cannot start the thread that renews certificates: {error}"))
         })?;
-        Ok(Self { current: current.into(), renewed, _running: running })
+        Ok(Self { current: current.into(), renewal_receiver, _stop_on_drop: running })
     }
 
-    /// Changes to the newest certificates, if the files have changed.
+    /// Switches to the newest certificates, if their files have changed.
     pub(crate) fn maybe_renew(&self) -> bool {
-        self.renewed.try_iter().last().map(|tls| self.current.replace(tls)).is_some()
+        self.renewal_receiver.try_iter().last().map(|tls| self.current.replace(tls)).is_some()
     }
 
     /// Starts a TLS session: as the client for an outgoing connection, or as the server for an accepted one.
@@ -74,9 +72,9 @@ impl Certificates {
     }
 }
 
-impl Watcher {
+impl CertificateWatcher {
     fn new(config: &TlsConfig, address: &Address) -> Result<(Self, NodeTls), Error> {
-        let (loaded, tls) = (read(config), config.load(Some(address))?);
+        let (loaded, tls) = (read_tls_files(config), config.load(Some(address))?);
         for warning in &tls.diagnostics().warnings {
             tracing::warn!(host = %address, "{warning}");
         }
@@ -85,7 +83,7 @@ impl Watcher {
 
     /// Returns new certificates if the files have changed and can be used.
     fn reload_if_changed(&mut self) -> Option<NodeTls> {
-        if read(&self.config) == self.loaded {
+        if read_tls_files(&self.config) == self.loaded {
             self.failures = 0;
             return None;
         }
@@ -108,7 +106,7 @@ impl Watcher {
     }
 }
 
-fn read(config: &TlsConfig) -> FileContents {
+fn read_tls_files(config: &TlsConfig) -> FileContents {
     config.paths().map(|path| fs::read(path).ok()).collect()
 }
 
@@ -124,7 +122,7 @@ mod tests {
         let authority = Authority::new(directory.path(), "ca");
         let own = authority.issue("own", &["db1"]);
         let config = TlsConfig::from_pem_files(&own, &own, &authority.file).unwrap();
-        let (mut watcher, _) = Watcher::new(&config, &"db1:7".into()).unwrap();
+        let (mut watcher, _) = CertificateWatcher::new(&config, &"db1:7".into()).unwrap();
         assert!(watcher.reload_if_changed().is_none());
         fs::remove_file(&own).unwrap();
         assert!(watcher.reload_if_changed().is_none());

@@ -1,4 +1,4 @@
-//! One connection's TLS session, and the bytes that wait on either side of it. No I/O.
+//! One connection's TLS session, with its buffered plaintext and ciphertext. No I/O.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::task::{Poll, ready};
@@ -16,7 +16,7 @@ pub(crate) struct Session {
     input: Vec<u8>,
     /// The TLS records not yet written to the socket.
     output: Vec<u8>,
-    /// The bytes that were encrypted, and are not reported as written yet.
+    /// The plaintext that has been encrypted, but not yet reported to the caller as written.
     pending_plaintext: Vec<u8>,
 }
 
@@ -34,7 +34,7 @@ impl Session {
         self.tunnel.check_name(address.as_str())
     }
 
-    /// Decrypts what the socket has received. Returns whether more may come.
+    /// Decrypts TLS records received from the socket. Returns false if the peer has ended the stream.
     pub(crate) fn receive(&mut self, records: &[u8]) -> io::Result<bool> {
         self.tunnel.decrypt(records, |plain| self.input.extend_from_slice(plain))?;
         Ok(!records.is_empty() && !self.tunnel.is_ended())
@@ -51,8 +51,8 @@ impl Session {
         result
     }
 
-    /// Encrypts the first bytes of `slices`, and returns their number once `send` has taken all their records. Until then,
-    /// each call must offer those bytes again. So a connection without a backlog has nothing left to send.
+    /// Encrypts a prefix of `slices`, and returns its length once `send` has accepted all its TLS records. Until then,
+    /// each call must pass the same bytes again. An empty send queue thus means that nothing is left to send.
     pub(crate) fn poll_write(
         &mut self,
         slices: &[IoSlice<'_>],
@@ -73,7 +73,7 @@ impl Session {
         Poll::Ready(Ok(count))
     }
 
-    /// Passes all waiting records to `send`.
+    /// Passes all pending TLS records to `send`.
     pub(crate) fn poll_flush(
         &mut self,
         mut send: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,

@@ -16,7 +16,7 @@ use crate::protocol::context::Context;
 use crate::protocol::payload::{Commands, Payload};
 
 /// Election timeouts without a command, after which a machine on disk syncs.
-const IDLE_SYNC_FACTOR: u64 = 3;
+const IDLE_SYNC_ELECTION_TIMEOUTS: u64 = 3;
 
 impl Replica {
     /// Applies entries within this event-loop turn's budget, and answers the reads that become ready.
@@ -61,7 +61,7 @@ impl Replica {
         match entry.content {
             Content::Commands(payload) => {
                 if self.machine.stored().is_some() {
-                    self.snapshots.idle_at = context.after_timeouts(IDLE_SYNC_FACTOR);
+                    self.snapshots.idle_at = context.after_timeouts(IDLE_SYNC_ELECTION_TIMEOUTS);
                 }
                 let decoded = Payload::decode(&payload)?;
                 let mut replies = desk.commands.take_replies(context.now, &payload).into_iter();
@@ -70,7 +70,7 @@ impl Replica {
                         self.apply_change(context, change, replies.next())?;
                     }
                     Payload::Commands(commands) => {
-                        let (rest, time) = (commands.bytes(), entry.timestamp);
+                        let (rest, time) = (commands.remaining_bytes(), entry.timestamp);
                         self.execute(context, PartialEntry { payload, rest, time, replies })?;
                     }
                 }
@@ -110,7 +110,7 @@ impl Replica {
                 break;
             }
         }
-        entry.rest = commands.bytes();
+        entry.rest = commands.remaining_bytes();
         self.applying.begun = Some(entry).filter(|entry| entry.rest > 0);
         result
     }

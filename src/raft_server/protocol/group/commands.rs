@@ -27,7 +27,7 @@ use crate::protocol::output::OutputSender;
 use crate::protocol::payload::{PayloadBuf, ProposalId};
 
 /// The entry size beyond which a batch accepts no more commands.
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_TARGET_BYTES: usize = 256 << 10;
 /// The size limit of proposed but unapplied entries. Further batches stay queued.
 const SENT_BYTES_MAX: usize = 16 << 20;
 /// The approximate memory of a pending request, excluding its command.
@@ -36,7 +36,7 @@ pub(super) const CALL_OVERHEAD_BYTES: usize = 128;
 /// The pending response to one command.
 pub(crate) enum Reply {
     Output(OutputSender),
-    /// Answered as soon as the command's position in the order is final.
+    /// A response that is sent as soon as the command's position in the merged order is final.
     WhenOrdered(Callback<()>),
     Change(Callback<()>),
     Answered,
@@ -44,16 +44,15 @@ pub(crate) enum Reply {
 
 pub(super) struct Commands {
     proposer_id: u64,
-    /// The number of batches created so far.
     batch_count: u64,
     attempt_count: u64,
     /// The unsent batches by number, so that a retried batch precedes later ones.
-    queued: BTreeMap<u64, Batch>,
+    unsent: BTreeMap<u64, Batch>,
     /// The proposed batches, keyed by attempt number.
     sent: BTreeMap<u64, SentBatch>,
-    /// The committed attempts that still have an unanswered `Reply::WhenOrdered`.
+    /// The attempt numbers of committed batches whose callers still wait for the merged order to become final.
     awaiting_order: Vec<u64>,
-    /// The last attempt made before a snapshot from another member was installed.
+    /// The number of the last proposal attempt before a snapshot from another member was installed.
     pre_snapshot_attempt: u64,
     /// The memory cost of all queued and proposed batches.
     bytes: usize,
@@ -95,7 +94,7 @@ impl Commands {
             proposer_id,
             batch_count: 0,
             attempt_count: 0,
-            queued: BTreeMap::new(),
+            unsent: BTreeMap::new(),
             sent: BTreeMap::new(),
             awaiting_order: Vec::new(),
             pre_snapshot_attempt: 0,
@@ -113,16 +112,15 @@ impl Commands {
     }
 
     pub(super) fn has_queued(&self) -> bool {
-        !self.queued.is_empty()
+        !self.unsent.is_empty()
     }
 
-    /// Returns the earliest time at which the next queued batch may be sent.
     pub(super) fn next_send_at(&self) -> Time {
         let oldest = self.sent.first_key_value().map(|(_, sent)| sent.sent_at);
         let open = self
-            .queued
+            .unsent
             .first_key_value()
-            .filter(|(_, batch)| self.queued.len() == 1 && batch.payload.holds_commands());
+            .filter(|(_, batch)| self.unsent.len() == 1 && batch.payload.holds_commands());
         open.map_or(Time(0), |(_, batch)| self.batch_delay.send_at(batch.payload.len(), oldest))
             .max(self.backoff_until)
     }
@@ -137,17 +135,17 @@ impl Commands {
         let earliest = context.request_deadline() - Micros(context.request_timeout.0 / 128);
         let takes = |batch: &Batch| {
             batch.payload.holds_commands()
-                && batch.payload.len() + command.len() <= BATCH_BYTES
+                && batch.payload.len() + command.len() <= BATCH_TARGET_BYTES
                 && batch.deadline >= earliest
         };
-        let batch = if let Some(last) = self.queued.last_entry().filter(|last| takes(last.get())) {
+        let batch = if let Some(last) = self.unsent.last_entry().filter(|last| takes(last.get())) {
             last.into_mut()
         } else {
             let mut batch = self.begin_batch(context, PayloadBuf::for_commands());
             let (bytes, count) = std::mem::take(&mut self.last_batch_size);
             batch.payload.reserve(bytes);
             batch.replies.reserve(count);
-            self.queued.entry(batch.number).or_insert(batch)
+            self.unsent.entry(batch.number).or_insert(batch)
         };
         self.bytes -= batch.memory_cost();
         batch.payload.push(command);
@@ -165,7 +163,7 @@ impl Commands {
         let mut batch = self.begin_batch(context, change);
         batch.replies.push(Reply::Change(done));
         self.bytes += CALL_OVERHEAD_BYTES;
-        self.queued.insert(batch.number, batch);
+        self.unsent.insert(batch.number, batch);
     }
 
     fn begin_batch(&mut self, context: &Context, payload: PayloadBuf) -> Batch {
@@ -185,14 +183,14 @@ impl Commands {
     /// Returns the payload of the next batch, if it may be sent now.
     pub(super) fn next_payload(&self, now: Time) -> Option<&[u8]> {
         let may_send = now >= self.next_send_at() && self.sent_bytes < SENT_BYTES_MAX;
-        self.queued.first_key_value().filter(|_| may_send).map(|(_, batch)| batch.payload.bytes())
+        self.unsent.first_key_value().filter(|_| may_send).map(|(_, batch)| batch.payload.bytes())
     }
 
-    /// Takes the next batch for a lane in this term. Returns the attempt's number, and the entry's bytes.
+    /// Dequeues the next batch, to propose it in `lane` and `term`. Returns the attempt number and the entry's payload.
     pub(super) fn send(&mut self, now: Time, lane: u16, term: Term) -> (u64, Bytes) {
-        let (_, mut batch) = self.queued.pop_first().expect("`next_draft` has found one");
+        let (_, mut batch) = self.unsent.pop_first().expect("`next_draft` has found one");
         self.attempt_count += 1;
-        self.last_batch_size = (batch.payload.len().min(BATCH_BYTES), batch.replies.len());
+        self.last_batch_size = (batch.payload.len().min(BATCH_TARGET_BYTES), batch.replies.len());
         let ticket = ProposalId { origin: self.proposer_id, attempt: self.attempt_count };
         let payload = Bytes::copy_of(batch.payload.with_id(ticket));
         self.sent_bytes += payload.len();
@@ -205,7 +203,7 @@ impl Commands {
 
     /// Rejects the batch that [`Self::next_payload`] returned.
     pub(super) fn reject_next(&mut self, reason: &Reason) {
-        let next = self.queued.first_key_value().map(|(&number, _)| number);
+        let next = self.unsent.first_key_value().map(|(&number, _)| number);
         self.fail_queued(|batch| Some(batch.number) == next, reason);
     }
 
@@ -218,15 +216,15 @@ impl Commands {
         }
     }
 
-    /// Requeues an attempt that is known to be in no log.
+    /// Requeues a proposed batch that is known not to have been appended to any log.
     pub(super) fn requeue(&mut self, attempt: u64, held_until: Time) {
         if let Some(batch) = self.take_sent(attempt) {
-            self.queued.insert(batch.number, batch);
+            self.unsent.insert(batch.number, batch);
             self.backoff_until = held_until;
         }
     }
 
-    /// Requeues the lane's uncommitted attempts from before `term`, whose first entry has just committed. All earlier
+    /// Requeues the lane's uncommitted proposals from before `term`, whose first entry has just committed. All earlier
     /// entries must have been passed to [`Self::mark_committed`].
     pub(super) fn requeue_older_terms(&mut self, lane: u16, term: Term) {
         let is_lost =
@@ -239,7 +237,7 @@ impl Commands {
         self.backoff_until = Time(0);
     }
 
-    /// Records that Raft no longer tracks an attempt, and has not rejected it.
+    /// Records that Raft has stopped tracking a proposed batch without rejecting it.
     pub(super) fn mark_untracked(&mut self, attempt: u64) {
         self.sent.entry(attempt).and_modify(|sent| sent.is_untracked = true);
     }
@@ -248,8 +246,8 @@ impl Commands {
         self.pre_snapshot_attempt = self.attempt_count;
     }
 
-    /// Fails the attempts that an installed snapshot may include. `merged_index` returns a lane's applied index. All
-    /// committed entries must have been passed to [`Self::mark_committed`].
+    /// Fails the proposed batches that an installed snapshot may include. `merged_index` returns a lane's applied
+    /// index. All committed entries must have been passed to [`Self::mark_committed`].
     pub(super) fn fail_if_in_snapshot(&mut self, merged_index: impl Fn(u16) -> Index) {
         let is_gone = |sent: &SentBatch| {
             sent.index.map_or(sent.is_untracked, |index| index <= merged_index(sent.lane))
@@ -312,7 +310,7 @@ impl Commands {
         let before = self.bytes;
         self.fail_queued(|batch| batch.deadline <= now, reason);
         self.fail_sent(|sent| sent.batch.deadline <= now, reason);
-        let batches = self.queued.values().chain(self.sent.values().map(|sent| &sent.batch));
+        let batches = self.unsent.values().chain(self.sent.values().map(|sent| &sent.batch));
         self.expires_at = batches.map(|batch| batch.deadline).min().unwrap_or(NEVER);
         self.bytes < before
     }
@@ -332,7 +330,7 @@ impl Commands {
     }
 
     fn fail_queued(&mut self, is_meant: impl Fn(&Batch) -> bool, reason: &Reason) {
-        for (_, batch) in self.queued.extract_if(.., |_, it| is_meant(it)).collect::<Vec<_>>() {
+        for (_, batch) in self.unsent.extract_if(.., |_, it| is_meant(it)).collect::<Vec<_>>() {
             for reply in self.release_batch(batch) {
                 reply.fail(Error::Rejected(reason.clone()));
             }

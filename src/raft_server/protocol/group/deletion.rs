@@ -10,7 +10,7 @@ use crate::api::config::LANES_MAX;
 use crate::api::error::Reason;
 use crate::parts::StorageError;
 use crate::protocol::context::Context;
-use crate::protocol::image::{BodyKind, Header};
+use crate::protocol::image::{BodyKind, SnapshotHeader};
 use crate::protocol::jobs::{Job, JobResult, LoadedGroup};
 use crate::protocol::payload::Payload;
 
@@ -69,8 +69,8 @@ impl Deletion {
 }
 
 /// Builds a tombstone with the membership that results from all logged changes.
-fn tombstone_of((image, logs): LoadedGroup) -> Header {
-    let mut header = Header { contents: BodyKind::Tombstone, ..image.header };
+fn tombstone_of((image, logs): LoadedGroup) -> SnapshotHeader {
+    let mut header = SnapshotHeader { contents: BodyKind::Tombstone, ..image.header };
     for change in
         unapplied_entries(&header, logs).iter().filter_map(|it| Payload::decode_change(&it.payload))
     {

@@ -8,7 +8,7 @@ use super::commands::Commands;
 use super::reads::Reads;
 use crate::parts::Record;
 use crate::protocol::context::Context;
-use crate::protocol::image::Header;
+use crate::protocol::image::SnapshotHeader;
 use crate::protocol::jobs::{CancelToken, Job};
 use crate::protocol::journal::AfterWrite;
 use crate::protocol::machine::Machine;
@@ -35,13 +35,13 @@ impl Backlog {
     }
 
     /// Starts loading the group's stored data, restoring `machine` if one is given.
-    pub(super) fn load(&mut self, context: &mut Context, machine: Option<Rc<dyn Machine>>) {
+    pub(super) fn start_load(&mut self, context: &mut Context, machine: Option<Rc<dyn Machine>>) {
         let machine = machine.map(|machine| (machine, context.new_snapshot_id()));
         self.begin_job(context, |wanted| Job::Load(machine, wanted));
     }
 
     /// Begins to store a snapshot without records.
-    pub(super) fn save_header(&mut self, context: &mut Context, header: Header) {
+    pub(super) fn save_header(&mut self, context: &mut Context, header: SnapshotHeader) {
         self.begin_job(context, |wanted| {
             Job::Save(Box::new(header), Box::new(std::iter::empty()), wanted)
         });

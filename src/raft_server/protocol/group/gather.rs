@@ -19,14 +19,14 @@ pub(super) struct BatchDelay {
     /// The number of answered commands whose callers have not resubmitted yet.
     expected_commands: usize,
     resubmit_deadline: Time,
-    /// Rises when all answered callers resubmit in time, and falls when some do not.
+    /// A score that rises when all answered callers promptly submit another command, and falls when some do not.
     closed_loop_score: u8,
 }
 
 impl BatchDelay {
     /// Records that the `commands` of a replication round that started at `began_at` were answered.
     pub(super) fn record_answers(&mut self, now: Time, began_at: Time, commands: usize) {
-        self.forget_late_callers(now);
+        self.expire_expected_commands(now);
         self.round_time.note(now.since(began_at));
         if self.expected_commands == 0 {
             self.resubmit_deadline = now + self.round_time.get().min(RoundTime::HOLD_MAX);
@@ -35,14 +35,14 @@ impl BatchDelay {
     }
 
     pub(super) fn record_submit(&mut self, now: Time) {
-        self.forget_late_callers(now);
+        self.expire_expected_commands(now);
         if self.expected_commands == 1 {
             self.closed_loop_score = (self.closed_loop_score + 1).min(2 * CLOSED_LOOP_THRESHOLD);
         }
         self.expected_commands = self.expected_commands.saturating_sub(1);
     }
 
-    /// Returns when a batch of this size may be sent. `in_flight_since` is the start of the oldest unanswered round.
+    /// Returns when a batch of `bytes` may be sent. `in_flight_since` is when the oldest unanswered batch was sent.
     pub(super) fn send_at(&self, bytes: usize, in_flight_since: Option<Time>) -> Time {
         if self.closed_loop_score < CLOSED_LOOP_THRESHOLD
             || bytes > RoundTime::BYTES_MAX
@@ -57,7 +57,7 @@ impl BatchDelay {
         }
     }
 
-    fn forget_late_callers(&mut self, now: Time) {
+    fn expire_expected_commands(&mut self, now: Time) {
         if self.expected_commands > 0 && now > self.resubmit_deadline {
             (self.expected_commands, self.closed_loop_score) =
                 (0, self.closed_loop_score.saturating_sub(2));

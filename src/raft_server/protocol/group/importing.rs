@@ -1,10 +1,10 @@
-//! Stores an export as the beginning of a new group.
+//! Stores an export as the initial state of a new group.
 //!
-//! The importing host is the group's only founder. Its snapshot is at index 1, so every other member must fetch it, and
-//! its roster names them already. The group serves no request before they vote: a second import, as after a wipe, then
-//! makes a group that nobody joins and that answers nobody.
+//! The importing host is the only founder. Its snapshot is at index 1, so every other member must fetch it, and already
+//! lists those members. The group serves no request until they vote, so a repeated import (after a wipe, say) creates a
+//! group that no host joins and that answers no request.
 //!
-//! A tombstone covers the logs until the snapshot is complete, so a crash leaves nothing of the group.
+//! A tombstone hides the logs until the snapshot is complete, so a crash leaves no partial group.
 
 use sunstar_base::{Bytes, Index, Term, WallTime};
 use sunstar_merge::{Cut, Point};
@@ -18,16 +18,15 @@ use crate::api::members::Members;
 use crate::parts::Record;
 use crate::protocol::context::Context;
 use crate::protocol::export::{ExportPreamble, Import};
-use crate::protocol::image::{BodyKind, Header};
+use crate::protocol::image::{BodyKind, SnapshotHeader};
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::roster::{FoundingRecord, IMPORT_GENERATION, Roster};
 
-/// The log index of the imported snapshot in each lane.
 const INDEX: Index = Index(1);
 const TERM: Term = Term(1);
 
 pub(crate) struct Importing {
-    header: Header,
+    header: SnapshotHeader,
     /// The data to import. `None` once the job that stores the snapshot has started.
     import: Option<Import>,
 }
@@ -48,7 +47,7 @@ impl Importing {
             *point = Point { index: INDEX, term: TERM, timestamp: time, ..Point::default() };
         }
         Ok(Self {
-            header: Header { charter, roster, commands, cut, contents: BodyKind::PLAIN },
+            header: SnapshotHeader { charter, roster, commands, cut, contents: BodyKind::PLAIN },
             import: Some(import),
         })
     }
@@ -71,7 +70,7 @@ impl Importing {
                 let roster = self.header.charter.first_roster();
                 desk.save_header(
                     context,
-                    Header { roster, contents: BodyKind::Tombstone, ..self.header.clone() },
+                    SnapshotHeader { roster, contents: BodyKind::Tombstone, ..self.header.clone() },
                 );
             }
             Some(BodyKind::Tombstone) => self.write_logs(context, desk, &import.preamble),

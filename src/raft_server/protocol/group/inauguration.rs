@@ -26,18 +26,18 @@ impl Lane {
         self.raft.bar(self.is_leaving || awaits_founders);
     }
 
-    /// Periodically announces that this founder is ready, because others may have missed that or restarted.
+    /// Periodically announces that this founder can vote, because others may have missed the message or restarted.
     ///
     /// A founder that lost its disk after another lane had started announces too, because only a leader can repair it.
     /// Raft itself ignores these unsolicited responses.
     pub(super) fn announce_ready(&mut self, context: &Context) {
-        if self.announcement_due() <= context.now {
+        if self.next_ready_announcement() <= context.now {
             self.announce_at = context.now + Micros(2 * context.heartbeat_interval.0);
             self.raft.tell_certain(&mut self.output);
         }
     }
 
-    pub(super) fn announcement_due(&self) -> Time {
+    pub(super) fn next_ready_announcement(&self) -> Time {
         let is_ready = self.raft.term() == Term::ZERO && self.raft.doubt() != Some(Doubt::Blank);
         if is_ready { self.announce_at } else { NEVER }
     }

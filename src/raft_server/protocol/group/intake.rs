@@ -14,7 +14,7 @@ impl Replica {
         let is_ahead =
             || self.merge.point(lane.log).is_some_and(|it| it.index < lane.raft.commit_index());
         let is_saturated =
-            self.merge.admit(lane.log, 0).is_err() && is_ahead() || self.awaits_sync(context);
+            self.merge.admit(lane.log, 0).is_err() && is_ahead() || self.sync_overdue(context);
         context.journal.load_level().max(if is_saturated {
             Fitness::Saturated
         } else {
@@ -26,11 +26,11 @@ impl Replica {
     pub(super) fn has_capacity(&self, context: &Context, lane: &Lane, bytes: usize) -> bool {
         context.journal.has_capacity()
             && self.merge.admit(lane.log, bytes).is_ok()
-            && !self.awaits_sync(context)
+            && !self.sync_overdue(context)
     }
 
     /// Whether an on-disk machine's sync is overdue. The log since its last sync is held in memory.
-    pub(super) fn awaits_sync(&self, context: &Context) -> bool {
+    pub(super) fn sync_overdue(&self, context: &Context) -> bool {
         self.snapshots.is_overdue(context) && self.machine.stored().is_some()
     }
 

@@ -12,9 +12,9 @@ use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
 
 /// The log kept for a lagging member is at most this multiple of `log_bytes` plus the snapshot size, or
-/// `RETAINED_BYTES_MIN` if that is more.
+/// `RETAINED_LOG_BYTES_MIN` if that is more.
 const RETAINED_LOG_RATIO: u64 = 4;
-const RETAINED_BYTES_MIN: u64 = 64 << 20;
+const RETAINED_LOG_BYTES_MIN: u64 = 64 << 20;
 
 impl Replica {
     /// Records that a member has fetched `chunks` chunks of a snapshot and is still active.
@@ -64,7 +64,8 @@ impl Replica {
                 .max(laggard.chunks.saturating_mul(CHUNK_BYTES_MAX as u64));
             let most =
                 state.saturating_add(context.config.log_bytes).saturating_mul(RETAINED_LOG_RATIO);
-            raft.entries_bytes() as u64 + spills.bytes() <= most.max(RETAINED_BYTES_MIN).min(limit)
+            raft.entries_bytes() as u64 + spills.bytes()
+                <= most.max(RETAINED_LOG_BYTES_MIN).min(limit)
         };
         let needed = |node| {
             let sent = self.snapshots.sendings.get(&node).map(|it| it.cut.lanes[log].index);

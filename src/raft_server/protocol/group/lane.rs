@@ -7,13 +7,13 @@ use sunstar_raft::{
     Stored,
 };
 
-use super::state::spills::Spills;
+use super::state::spills::SpilledEntries;
 use crate::api::status::LaneStatus;
 use crate::parts::{Record, StorageError, StoredLog};
 use crate::protocol::context::Context;
-use crate::protocol::image::Header;
+use crate::protocol::image::SnapshotHeader;
 use crate::protocol::payload::Payload;
-use crate::protocol::roster::{FoundingRecord, INCARNATION};
+use crate::protocol::roster::{FoundingRecord, MEMBER_INCARNATION};
 
 pub(super) struct Lane {
     pub number: u16,
@@ -21,7 +21,7 @@ pub(super) struct Lane {
     pub log: GroupId,
     pub raft: Raft,
     pub output: Output,
-    pub spills: Spills,
+    pub spills: SpilledEntries,
     /// The term of the last entry that Raft handed out as committed.
     pub committed_term: Term,
     /// The configuration at the last entry that is merged.
@@ -50,7 +50,7 @@ pub(super) struct Lane {
 impl Lane {
     pub(super) fn new(
         context: &mut Context,
-        header: &Header,
+        header: &SnapshotHeader,
         log: GroupId,
         stored: StoredLog,
     ) -> Result<Self, StorageError> {
@@ -69,7 +69,7 @@ impl Lane {
             if entries.is_empty() { Record::Reset { index, term } } else { Record::Trim(index) };
         context.journal.stage(log, record);
         let config = RaftConfig {
-            incarnation: Some(INCARNATION),
+            incarnation: Some(MEMBER_INCARNATION),
             seed: context.random.u64(..),
             election_timeout: context.election_timeout,
             heartbeat_interval: context.heartbeat_interval,
@@ -82,15 +82,17 @@ impl Lane {
         };
         let (committed_term, merged) = (snapshot.term, snapshot.configuration.clone());
         let founders = header.charter.founding.members.voters.keys().copied();
-        let last_change =
-            entries.iter().rfind(|entry| is_change(entry)).map_or(Index::ZERO, |entry| entry.index);
+        let last_change = entries
+            .iter()
+            .rfind(|entry| is_roster_change(entry))
+            .map_or(Index::ZERO, |entry| entry.index);
         let stored = Stored { hard_state, snapshot, entries, doubt };
         Ok(Self {
             number,
             log,
             raft: Raft::with_life(context.now, config, stored, context.random.u64(..)),
             output: Output::default(),
-            spills: Spills::default(),
+            spills: SpilledEntries::default(),
             committed_term,
             merged,
             last_change,
@@ -147,11 +149,10 @@ impl Lane {
     }
 }
 
-pub(super) fn is_change(entry: &Entry) -> bool {
+pub(super) fn is_roster_change(entry: &Entry) -> bool {
     entry.kind == EntryKind::Command && Payload::decode_change(&entry.payload).is_some()
 }
 
-/// Converts a lane's merge position into Raft's snapshot metadata.
 pub(super) fn snapshot_meta(charter: &FoundingRecord, point: &Point) -> SnapshotMeta {
     let configuration = if point.configuration.is_empty() {
         charter.first_configuration()

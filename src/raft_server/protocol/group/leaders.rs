@@ -10,12 +10,12 @@ use super::lane::Lane;
 use super::replica::Replica;
 use crate::protocol::context::Context;
 
-/// The preferred leader takes over only if it lacks no more entries than this: proposals wait while it catches up.
+/// The most entries by which the preferred leader may lag and still take over. Proposals wait while it catches up.
 const HANDOVER_LAG_MAX: u64 = 64;
 
 impl Replica {
     pub(super) fn move_leader(&mut self, context: &Context, at: usize) {
-        let Some(successor) = self.successor(context, &self.lanes[at]) else { return };
+        let Some(successor) = self.transfer_target(context, &self.lanes[at]) else { return };
         let lane = &mut self.lanes[at];
         if lane.is_leaving {
             lane.is_handed_over |=
@@ -35,12 +35,12 @@ impl Replica {
 
     pub(super) fn handover_deadlines(&self, context: &Context) -> impl Iterator<Item = Time> {
         let is_due =
-            move |lane: &&Lane| !lane.is_leaving && self.successor(context, lane).is_some();
+            move |lane: &&Lane| !lane.is_leaving && self.transfer_target(context, lane).is_some();
         self.lanes.iter().filter(is_due).map(|lane| lane.balance_at)
     }
 
     /// Returns the node to which this server should transfer the lane's leadership, if any.
-    fn successor(&self, context: &Context, lane: &Lane) -> Option<NodeId> {
+    fn transfer_target(&self, context: &Context, lane: &Lane) -> Option<NodeId> {
         if !lane.takes_proposals() {
             return None;
         }
@@ -55,7 +55,7 @@ impl Replica {
                 .successor(is_fit)
                 .or_else(|| lane.raft.successor(|node| self.can_reach(context, node)));
         }
-        // Wait for the term's first commit, which sets `balance_at`. The preferred leader may just be shutting down.
+        // Keep leading until the term's first commit sets `balance_at`, because the preferred leader may be shutting down.
         if lane.committed_term != lane.raft.term() {
             return None;
         }
@@ -64,7 +64,7 @@ impl Replica {
                 && is_fit(node)
                 && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
         };
-        if context.journal.is_full() || context.journal.is_slow() || self.awaits_sync(context) {
+        if context.journal.is_full() || context.journal.is_slow() || self.sync_overdue(context) {
             // A stalled disk cannot store a vote. If the other voters lack a majority, keep leading so that reads still
             // work.
             let voters = &lane.raft.configuration().voters;
@@ -99,7 +99,7 @@ impl Replica {
         }
     }
 
-    /// Whether each lane that was handed over has its next leader, which may have needed this member's vote.
+    /// Whether each lane whose leadership was transferred has a new leader. The election may need this member's vote.
     pub(super) fn has_handed_over(&self) -> bool {
         let has_successor = |lane: &Lane| lane.raft.leader().is_some() && !lane.is_leader();
         self.lanes.iter().filter(|lane| lane.is_handed_over).all(has_successor)

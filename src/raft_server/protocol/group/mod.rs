@@ -1,7 +1,7 @@
 //! One server's lifecycle: it loads or discovers its group, runs a replica, and stops.
 //!
 //! ```text
-//!   Loading ──empty──▶ Seeking ───found───▶ Enrolling ──durable──▶ Running ──stop, failure──▶ Ending
+//!   Loading ──empty──▶ Discovering ─found─▶ Initializing ─durable▶ Running ──stop, failure──▶ ShuttingDown
 //!      └──────────────────────stored─────────────────────────────────▲
 //! ```
 //! Commands and reads are accepted in every stage before the last, and wait for the replica.
@@ -66,7 +66,6 @@ pub(super) struct Group {
     work: Backlog,
     /// The deadline for handing over leadership and finishing requests. Set once a stop is requested.
     stop_deadline: Option<Time>,
-    /// The callers that wait for the server to stop.
     stop_waiters: Vec<Callback<()>>,
     subscribers: Vec<Subscriber>,
     stop_reason: Rc<OnceCell<Reason>>,
@@ -86,7 +85,7 @@ enum Stage {
     },
     Initializing {
         machine: Rc<dyn Machine>,
-        initial: Box<InitialState>,
+        initial_state: Box<InitialState>,
     },
     Running(Box<Replica>),
     /// No server runs, and the group's data is being removed.
@@ -96,7 +95,7 @@ enum Stage {
     /// No server runs, and the group's data is being read into a machine.
     Salvaging(Rc<dyn Machine>),
     /// The server waits for its jobs and log writes, so that the group's next server finds the storage idle.
-    Ending(Reason),
+    Stopping(Reason),
 }
 
 impl Stage {
@@ -116,7 +115,7 @@ impl Group {
         let discovery = Discovery::new(config.bootstrap, rumour);
         let stage = Stage::Loading { machine: machine.clone(), discovery, on_started };
         let mut group = Self::new(context, config.group, stage, ended);
-        group.work.load(context, Some(machine));
+        group.work.start_load(context, Some(machine));
         group
     }
 
@@ -152,7 +151,7 @@ impl Group {
         let machine =
             if let Stage::Salvaging(machine) = &stage { Some(machine.clone()) } else { None };
         let mut group = Self::new(context, id, stage, Rc::default());
-        group.work.load(context, machine);
+        group.work.start_load(context, machine);
         group.stop_waiters.push(done);
         group
     }
@@ -243,7 +242,7 @@ impl Group {
             Call::ReadBarrier(_) | Call::AwaitReady(_) | Call::Snapshot(_) | Call::Export(_) => 0,
         };
         match (&self.stage, call) {
-            (Stage::Ending(reason), _) => return Err(reason.clone()),
+            (Stage::Stopping(reason), _) => return Err(reason.clone()),
             _ if self.stop_deadline.is_some() => return Err(Reason::Stopped),
             (Stage::Running(_), Call::Snapshot(_) | Call::Export(_)) => {}
             (Stage::Running(replica), _) if replica.steering.is_removed() => {
@@ -310,11 +309,11 @@ impl Group {
     pub(super) fn members(&self) -> Option<&Members> {
         match &self.stage {
             Stage::Discovering { .. } => self.founders(),
-            Stage::Initializing { initial, .. } => Some(
-                &initial
+            Stage::Initializing { initial_state, .. } => Some(
+                &initial_state
                     .description
                     .as_ref()
-                    .map_or(&initial.header.roster, |it| &it.roster)
+                    .map_or(&initial_state.header.roster, |it| &it.roster)
                     .members,
             ),
             Stage::Running(replica) if !replica.steering.is_removed() => {
@@ -324,7 +323,7 @@ impl Group {
         }
     }
 
-    pub(super) fn each_member(&self, visit: impl FnMut(NodeId)) {
+    pub(super) fn for_each_peer(&self, visit: impl FnMut(NodeId)) {
         if let Stage::Running(replica) = &self.stage {
             replica.peers().for_each(visit);
         }
@@ -337,8 +336,8 @@ impl Group {
             (Stage::Running(replica), AfterWrite::LanePersisted { lane, messages, last_entry }) => {
                 replica.after_lane_write(context, lane, messages, last_entry);
             }
-            (Stage::Initializing { initial, .. }, AfterWrite::Flushed) => {
-                self.work.save_header(context, initial.header.clone());
+            (Stage::Initializing { initial_state, .. }, AfterWrite::Flushed) => {
+                self.work.save_header(context, initial_state.header.clone());
             }
             (Stage::Deleting(deletion), AfterWrite::Flushed) => {
                 let result = deletion.after_logs_removed(context, &mut self.work);
@@ -361,9 +360,9 @@ impl Group {
             (Stage::Loading { .. }, JobResult::Load(loaded)) => {
                 loaded.and_then(|loaded| self.on_loaded(context, loaded))
             }
-            (Stage::Initializing { machine, initial }, JobResult::Save(saved)) => {
-                let (machine, logs) = (machine.clone(), initial.empty_logs());
-                let description = initial.description.take();
+            (Stage::Initializing { machine, initial_state }, JobResult::Save(saved)) => {
+                let (machine, logs) = (machine.clone(), initial_state.empty_logs());
+                let description = initial_state.description.take();
                 let replica = saved.and_then(|it| Replica::new(context, machine, it, logs));
                 replica.map(|mut replica| {
                     if let Some(description) = description {
@@ -375,7 +374,7 @@ impl Group {
             (Stage::Salvaging(machine), JobResult::Load(loaded)) => loaded.and_then(|loaded| {
                 let (image, logs) =
                     loaded.filter(|it| !it.0.is_tombstone()).ok_or(Reason::NothingStored)?;
-                salvage::replay(&**machine, &image.header, logs).and(Err(Reason::Stopped))
+                salvage::replay_logs(&**machine, &image.header, logs).and(Err(Reason::Stopped))
             }),
             (Stage::Deleting(deletion), report) => {
                 deletion.on_job_done(context, &mut self.work, report)
@@ -432,7 +431,7 @@ impl Group {
     /// Processes all pending input. Returns the group's next deadline.
     pub(super) fn advance(&mut self, context: &mut Context) -> Time {
         let (due, soon) = (self.advance_stage(context), context.now + context.heartbeat_interval);
-        if matches!(self.stage, Stage::Ending(_)) {
+        if matches!(self.stage, Stage::Stopping(_)) {
             // Poll again soon, so that a job that is blocked on a caller notices its cancellation.
             return soon;
         }
@@ -483,7 +482,7 @@ impl Group {
                 self.end_on_failure(context, result);
             }
             Stage::Loading { .. } | Stage::Initializing { .. } => {}
-            Stage::Deleting(_) | Stage::Importing(_) | Stage::Salvaging(_) | Stage::Ending(_) => {
+            Stage::Deleting(_) | Stage::Importing(_) | Stage::Salvaging(_) | Stage::Stopping(_) => {
                 return NEVER;
             }
         }
@@ -508,12 +507,12 @@ impl Group {
             context.journal.begin_log(log, Term::ZERO, Index::ZERO, Some(enrolment.doubt));
         }
         self.work.flush(context);
-        self.stage = Stage::Initializing { machine, initial: Box::new(enrolment) };
+        self.stage = Stage::Initializing { machine, initial_state: Box::new(enrolment) };
     }
 
     fn end_on_failure(&mut self, context: &mut Context, result: Result<(), Reason>) {
         let Err(reason) = result else { return };
-        if matches!(self.stage, Stage::Ending(_)) {
+        if matches!(self.stage, Stage::Stopping(_)) {
             return;
         }
         if !matches!(reason, Reason::Stopped) {
@@ -531,7 +530,7 @@ impl Group {
         self.work.wanted = Rc::default();
         self.work.commands.fail_all(reason);
         self.work.reads.fail_all(reason);
-        match std::mem::replace(&mut self.stage, Stage::Ending(reason.clone())) {
+        match std::mem::replace(&mut self.stage, Stage::Stopping(reason.clone())) {
             // Notify the caller of `start` only after the shutdown, so that it can restart the group at once.
             Stage::Loading { on_started: started, .. } => {
                 let error = Error::Rejected(reason.clone());
@@ -543,11 +542,11 @@ impl Group {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        matches!(self.stage, Stage::Ending(_)) && self.work.outstanding == 0
+        matches!(self.stage, Stage::Stopping(_)) && self.work.outstanding == 0
     }
 
     pub(super) fn finish(self) {
-        let Stage::Ending(reason) = self.stage else { unreachable!("it has ended") };
+        let Stage::Stopping(reason) = self.stage else { unreachable!("it has ended") };
         let reason = self.stop_reason.get_or_init(|| reason);
         for done in self.stop_waiters {
             done(stop_result(reason));

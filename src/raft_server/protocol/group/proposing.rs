@@ -6,7 +6,7 @@
 use sunstar_raft::{Forwarded, WaitFor};
 
 use super::desk::Backlog;
-use super::lane::{Lane, is_change};
+use super::lane::{Lane, is_roster_change};
 use super::replica::Replica;
 use crate::api::error::Reason;
 use crate::api::members::Members;
@@ -16,12 +16,11 @@ use crate::protocol::panics::catch_panic;
 use crate::protocol::payload::{Payload, ProposalId};
 use crate::protocol::roster::{Change, IMPORT_GENERATION};
 
-/// The length limit of a veto's error message, in characters.
-const VETO_CHARS_MAX: usize = 4096;
+const VETO_MESSAGE_CHARS_MAX: usize = 4096;
 
 impl Replica {
-    /// Passes queued commands and reads to a lane: one that is led here, if there is one.
-    pub(super) fn dispatch(
+    /// Submits queued commands and reads to a lane, preferring a lane that this server leads.
+    pub(super) fn dispatch_queued(
         &mut self,
         context: &Context,
         Backlog { commands, reads, .. }: &mut Backlog,
@@ -35,7 +34,7 @@ impl Replica {
         let led_here = self.lanes.iter().position(Lane::takes_proposals);
         let Some(at) = led_here.or_else(|| self.lane_to_forward(context)) else {
             for lane in self.lanes.iter_mut().filter(|lane| lane.raft.leader().is_none()) {
-                // This read fails, but makes Raft ask for the leader. An idle leader sends nothing unprompted.
+                // Issue a dummy read, which fails but makes Raft ask who leads. An idle leader sends nothing unprompted.
                 _ = lane.raft.read(context.now, 0, &mut lane.output);
             }
             return;
@@ -105,7 +104,7 @@ impl Replica {
             self.merge
                 .point(lane.log)
                 .is_some_and(|point| point.index < lane.last_change.min(lane.raft.last_index()))
-                || lane.output.entries.iter().any(is_change)
+                || lane.output.entries.iter().any(is_roster_change)
         };
         if self.lanes.iter().any(has_pending) {
             return Ok(false);
@@ -121,9 +120,9 @@ impl Replica {
         }
         let checked = catch_panic(|| self.machine.check_members(&seen))
             .unwrap_or_else(|panic| Err(panic.into()));
-        checked
-            .map(|()| true)
-            .map_err(|veto| Denial::Veto(veto.to_string().chars().take(VETO_CHARS_MAX).collect()))
+        checked.map(|()| true).map_err(|veto| {
+            Denial::Veto(veto.to_string().chars().take(VETO_MESSAGE_CHARS_MAX).collect())
+        })
     }
 
     /// Appends a forwarded proposal, or rejects it so that its sender retries.

@@ -22,10 +22,10 @@ pub(super) struct Reads {
     /// The readers that wait for a read index, keyed by round.
     awaiting_index: BTreeMap<u64, Readers>,
     /// The readers that have a read index, with the lane and index that must be applied.
-    confirmed: VecDeque<(u16, Index, Readers)>,
+    awaiting_apply: VecDeque<(u16, Index, Readers)>,
     /// The number of read index rounds started. Round 0 has no readers.
     round_count: u64,
-    count: usize,
+    pending_count: usize,
     /// The end of the backoff after a failed read index round.
     backoff_until: Time,
     /// A lower bound on the readers' deadlines.
@@ -37,9 +37,9 @@ impl Default for Reads {
         Self {
             queued: Vec::new(),
             awaiting_index: BTreeMap::new(),
-            confirmed: VecDeque::new(),
+            awaiting_apply: VecDeque::new(),
             round_count: 0,
-            count: 0,
+            pending_count: 0,
             backoff_until: Time(0),
             expires_at: NEVER,
         }
@@ -48,7 +48,7 @@ impl Default for Reads {
 
 impl Reads {
     pub(super) fn bytes(&self) -> usize {
-        self.count * CALL_OVERHEAD_BYTES
+        self.pending_count * CALL_OVERHEAD_BYTES
     }
 
     pub(super) fn has_queued(&self) -> bool {
@@ -64,7 +64,7 @@ impl Reads {
     }
 
     pub(super) fn push(&mut self, deadline: Time, done: Callback<()>) {
-        self.count += 1;
+        self.pending_count += 1;
         self.expires_at = self.expires_at.min(deadline);
         self.queued.push((deadline, done));
     }
@@ -78,7 +78,7 @@ impl Reads {
     }
 
     pub(super) fn confirm(&mut self, round: u64, lane: u16, index: Index) {
-        self.confirmed
+        self.awaiting_apply
             .extend(self.awaiting_index.remove(&round).map(|readers| (lane, index, readers)));
     }
 
@@ -89,10 +89,12 @@ impl Reads {
         }
     }
 
-    /// Answers the rounds whose index `is_applied`.
+    /// Answers the pending reads whose read index has been applied, according to `is_applied`.
     pub(super) fn answer(&mut self, is_applied: impl Fn(u16, Index) -> bool) {
-        while let Some((.., readers)) = self.confirmed.pop_front_if(|it| is_applied(it.0, it.1)) {
-            self.count -= readers.len();
+        while let Some((.., readers)) =
+            self.awaiting_apply.pop_front_if(|it| is_applied(it.0, it.1))
+        {
+            self.pending_count -= readers.len();
             for (_, done) in readers {
                 done(Ok(()));
             }
@@ -101,11 +103,11 @@ impl Reads {
 
     /// Fails the readers whose deadline has passed. Returns whether there were any.
     pub(super) fn expire(&mut self, now: Time, reason: &Reason) -> bool {
-        let before = self.count;
+        let before = self.pending_count;
         if now >= self.expires_at {
             self.fail_expired_by(now, reason);
         }
-        self.count < before
+        self.pending_count < before
     }
 
     pub(super) fn fail_all(&mut self, reason: &Reason) {
@@ -114,16 +116,16 @@ impl Reads {
 
     fn fail_expired_by(&mut self, time: Time, reason: &Reason) {
         self.expires_at = NEVER;
-        let confirmed = self.confirmed.iter_mut().map(|(.., readers)| readers);
+        let confirmed = self.awaiting_apply.iter_mut().map(|(.., readers)| readers);
         for readers in confirmed.chain(self.awaiting_index.values_mut()).chain([&mut self.queued]) {
             for (_, done) in readers.extract_if(.., |(deadline, _)| *deadline <= time) {
-                self.count -= 1;
+                self.pending_count -= 1;
                 done(Err(Error::Rejected(reason.clone())));
             }
             let deadlines = readers.iter().map(|(deadline, _)| *deadline);
             self.expires_at = deadlines.fold(self.expires_at, Time::min);
         }
         self.awaiting_index.retain(|_, readers| !readers.is_empty());
-        self.confirmed.retain(|(.., readers)| !readers.is_empty());
+        self.awaiting_apply.retain(|(.., readers)| !readers.is_empty());
     }
 }

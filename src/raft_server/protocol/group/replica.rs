@@ -12,7 +12,7 @@ use sunstar_raft::hosting::LogClock;
 use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome};
 
 use super::desk::Backlog;
-use super::lane::{Lane, is_change, to_merge_entry};
+use super::lane::{Lane, is_roster_change, to_merge_entry};
 use super::state::applying::ApplyState;
 use super::state::snapshots::Snapshots;
 use super::state::steering::MembershipState;
@@ -115,7 +115,8 @@ impl Replica {
             HostMsg::Group { .. } => return self.handle_id_conflict(context, sender),
             HostMsg::Discover { join } => {
                 if is_member(self) {
-                    // The member may have lost its log and its list of peers, so an idle leader must probe it.
+                    // A member that sends discovery requests may have lost its log and peer list, so an idle leader
+                    // must probe it.
                     self.mark_present(context, from);
                     let is_quiet =
                         |lane: &&mut Lane| lane.is_leader() && lane.raft.deadline() == NEVER;
@@ -175,7 +176,9 @@ impl Replica {
                     self.on_forwarded(context, at, proposal);
                 }
             }
-            GroupMsg::ChunkPending { transfer } => self.record_chunk_pending(context, transfer),
+            GroupMsg::ChunkPending { transfer_id: transfer } => {
+                self.record_chunk_pending(context, transfer)
+            }
             GroupMsg::FetchProgress { transfer, chunks } => {
                 self.record_fetch_progress(context, from, transfer, chunks);
             }
@@ -193,10 +196,10 @@ impl Replica {
             GroupMsg::SnapshotOffer { lane, lane_index, merged_index } => {
                 self.handle_snapshot_offer(context, desk, from, lane, lane_index, merged_index);
             }
-            GroupMsg::FetchChunk { transfer, sequence } => {
+            GroupMsg::FetchChunk { transfer_id: transfer, sequence } => {
                 self.serve_fetch(context, from, transfer, sequence);
             }
-            GroupMsg::Chunk { transfer, sequence, bytes } => {
+            GroupMsg::Chunk { transfer_id: transfer, sequence, bytes } => {
                 return self.handle_chunk(context, desk, (transfer, sequence), bytes);
             }
         }
@@ -274,7 +277,7 @@ impl Replica {
         self.log_time(context);
         self.applying.begin_turn(context);
         loop {
-            self.dispatch(context, desk);
+            self.dispatch_queued(context, desk);
             self.drain_output(context, desk);
             let fixed_index = |lane| self.merge.fixed_index(self.id.with_lane(lane));
             if desk.commands.answer_ordered(fixed_index) {
@@ -285,7 +288,7 @@ impl Replica {
                 self.merge.point(self.id.with_lane(lane)).map_or(Index::ZERO, |point| point.index)
             });
             self.reconcile_members(context, desk);
-            self.dispatch(context, desk);
+            self.dispatch_queued(context, desk);
             self.advance_idle_lanes(context);
             if self.lanes.iter().all(|lane| lane.output.is_empty()) {
                 break;
@@ -318,10 +321,11 @@ impl Replica {
         let last_entry = output.entries.last().map(|entry| (entry.term, entry.index));
         for entry in output.entries.drain(..) {
             if entry.kind != EntryKind::Command {
-                // Recheck the membership: this is a configuration, or a new leader's entry that may overwrite one.
+                // Recheck the membership, because this entry is a configuration or a new leader's entry that may
+                // overwrite one.
                 self.steering.request_recheck();
             }
-            if is_change(&entry) || entry.index < *last_change {
+            if is_roster_change(&entry) || entry.index < *last_change {
                 *last_change = entry.index;
             }
             learn_addresses(context, &entry);
@@ -418,15 +422,15 @@ impl Replica {
         if self.applying.has_backlog() {
             return context.now;
         }
-        // Queued work without a backoff waits for a leader or capacity. Some input signals that, so slow polling suffices.
+        // Unless it backs off, queued work waits for a leader or capacity. Either comes with an input, so poll slowly.
         let retry = |has_queued, held_until: Time| match has_queued {
             true if held_until > context.now => held_until,
             true => context.now + context.heartbeat_interval,
             false => NEVER,
         };
         let of_lane = |lane: &Lane| {
-            self.tick_at(lane)
-                .min(lane.announcement_due())
+            self.next_tick_at(lane)
+                .min(lane.next_ready_announcement())
                 .min(lane.reminder.map_or(NEVER, |it| it.1))
         };
         [
@@ -455,7 +459,7 @@ impl Replica {
     }
 }
 
-/// Learns addresses from an entry before it is committed: the votes that commit it may have to come from there.
+/// Records member addresses from an uncommitted entry, because committing it may need those members' votes.
 fn learn_addresses(context: &mut Context, entry: &Entry) {
     let change =
         Payload::decode_change(&entry.payload).filter(|_| entry.kind == EntryKind::Command);

@@ -8,14 +8,14 @@ use super::lane::{entries_after, snapshot_meta};
 use crate::api::error::Reason;
 use crate::api::machine::Position;
 use crate::parts::StoredLog;
-use crate::protocol::image::Header;
+use crate::protocol::image::SnapshotHeader;
 use crate::protocol::machine::Machine;
 use crate::protocol::payload::Payload;
 
 /// Applies the commands of all lanes, in the merged order, to a machine that was restored from the snapshot.
-pub(super) fn replay(
+pub(super) fn replay_logs(
     machine: &dyn Machine,
-    header: &Header,
+    header: &SnapshotHeader,
     logs: Vec<StoredLog>,
 ) -> Result<(), Reason> {
     let (mut index, mut roster) = (header.commands, header.roster.clone());
@@ -40,7 +40,7 @@ pub(super) fn replay(
 }
 
 /// The entries with commands or changes that follow a snapshot, in the merged order.
-pub(super) fn unapplied_entries(header: &Header, logs: Vec<StoredLog>) -> Vec<Entry> {
+pub(super) fn unapplied_entries(header: &SnapshotHeader, logs: Vec<StoredLog>) -> Vec<Entry> {
     let lanes = header.cut.lanes.values().zip(logs);
     merge_entries(lanes.flat_map(|(point, log)| {
         entries_after(&snapshot_meta(&header.charter, point), log.entries)
@@ -52,7 +52,7 @@ pub(super) fn merge_entries(entries: impl Iterator<Item = Entry>) -> Vec<Entry> 
     let mut entries: Vec<_> = entries
         .filter(|entry| entry.kind == EntryKind::Command && !entry.payload.is_empty())
         .collect();
-    // The sort is stable, so equal stamps stay in the order of their lanes.
+    // The sort is stable, so entries with equal timestamps stay ordered by lane.
     entries.sort_by_key(|entry| entry.timestamp);
     entries
 }

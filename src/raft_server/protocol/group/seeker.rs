@@ -25,29 +25,28 @@ use crate::api::members::{Address, Members};
 use crate::parts::StoredLog;
 use crate::protocol::context::Context;
 use crate::protocol::frame::{GroupInfo, HostMsg, Sender};
-use crate::protocol::image::{BodyKind, Header};
+use crate::protocol::image::{BodyKind, SnapshotHeader};
 use crate::protocol::roster::FoundingRecord;
 
 #[derive(Clone)]
 pub(super) struct Discovery {
     bootstrap: Bootstrap,
-    /// The hosts that treated this one as a member or were named as members, until they deny knowing the group.
+    /// The hosts that may be members: they treated this host as one, or were listed. Removed if they do not know the group.
     possible_members: BTreeSet<Address>,
     /// The founding members that have reported having no stored state for the group.
     empty_founders: BTreeSet<NodeId>,
-    /// The earliest time at which the group may be created.
     earliest_creation: Time,
     next_query_at: Time,
     /// A member's description of the group that lists this host, once received.
-    discovered: Option<GroupInfo>,
-    /// The group's later members, according to this host's tombstone.
+    group_info: Option<GroupInfo>,
+    /// The members with which the group continued after this host left, according to this host's tombstone.
     tombstone_members: Option<Members>,
 }
 
 /// The initial state that a server stores before it participates in a group.
 pub(super) struct InitialState {
     /// The state before the group's first entry.
-    pub header: Header,
+    pub header: SnapshotHeader,
     pub doubt: Doubt,
     /// The description received from a member. `None` if this server creates the group.
     pub description: Option<GroupInfo>,
@@ -62,7 +61,7 @@ impl Discovery {
             empty_founders,
             earliest_creation: Time(0),
             next_query_at: Time(0),
-            discovered: None,
+            group_info: None,
             tombstone_members: None,
         }
     }
@@ -75,7 +74,7 @@ impl Discovery {
     pub(super) fn begin(
         &mut self,
         context: &Context,
-        tombstone: Option<Header>,
+        tombstone: Option<SnapshotHeader>,
     ) -> Result<(), ConfigError> {
         self.earliest_creation = context.after_timeouts(1);
         let founding = match &self.bootstrap {
@@ -84,7 +83,7 @@ impl Discovery {
                 return contacts.iter().try_for_each(|it| context.check_address(it));
             }
         };
-        if let Some(Header { charter, roster, .. }) = tombstone
+        if let Some(SnapshotHeader { charter, roster, .. }) = tombstone
             && (charter.founding == *founding || roster.is_imported())
             && roster.voters_not_in(&founding.members).next().is_some()
         {
@@ -136,7 +135,7 @@ impl Discovery {
                 let members = &description.roster.members;
                 let is_founder = founding.is_some_and(|it| *it == description.charter.founding);
                 match includes_this_host(context, members) {
-                    Ok(true) => self.discovered = Some(*description),
+                    Ok(true) => self.group_info = Some(*description),
                     Ok(false) if description.is_complete && is_founder => {
                         return Err(Reason::NotAMember);
                     }
@@ -164,7 +163,7 @@ impl Discovery {
         group: GroupId,
     ) -> Option<InitialState> {
         let own = context.node();
-        if let Some(description) = self.discovered.take() {
+        if let Some(description) = self.group_info.take() {
             let charter = description.charter.clone();
             // If the group may have held elections, a founding voter may have lost votes and must not trust the initial
             // members.
@@ -233,7 +232,6 @@ pub(super) fn check_founder(context: &Context, members: &Members) -> Result<(), 
     members.all().try_for_each(|(_, address)| context.check_address(address))
 }
 
-/// Whether the members include this host.
 fn includes_this_host(context: &Context, members: &Members) -> Result<bool, ConfigError> {
     let (node, own) = (context.node(), &context.config.address);
     match members.address(node) {
@@ -253,7 +251,7 @@ impl InitialState {
     ) -> Self {
         let (roster, cut) = (charter.first_roster(), Cut::first(charter.log_ids(group)));
         Self {
-            header: Header { charter, roster, commands: 0, cut, contents: BodyKind::PLAIN },
+            header: SnapshotHeader { charter, roster, commands: 0, cut, contents: BodyKind::PLAIN },
             doubt,
             description,
         }

@@ -16,7 +16,7 @@ use crate::parts::Record;
 use crate::protocol::calls::Callback;
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
-use crate::protocol::image::{BodyKind, Header, StoredSnapshot};
+use crate::protocol::image::{BodyKind, SnapshotHeader, StoredSnapshot};
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::machine::RecordSink;
 
@@ -42,18 +42,17 @@ impl Replica {
             let contents =
                 self.machine.stored().map_or(BodyKind::PLAIN, |_| BodyKind::StoredByMachine);
             let (header, records) =
-                (Header { contents, ..self.snapshot_header() }, self.machine.checkpoint());
+                (SnapshotHeader { contents, ..self.snapshot_header() }, self.machine.checkpoint());
             desk.begin_job(context, |wanted| Job::Save(Box::new(header), records, wanted));
         }
     }
 
-    /// Builds the snapshot header for the current state.
-    pub(super) fn snapshot_header(&self) -> Header {
+    pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         assert!(self.can_snapshot(), "the cut would not be that of the state");
         let (charter, roster, commands) =
             (self.charter.clone(), self.roster.clone(), self.commands);
         let extra_commands = self.machine.stored().map_or(0, |stored| stored - commands);
-        Header {
+        SnapshotHeader {
             charter,
             roster,
             commands,
@@ -62,7 +61,6 @@ impl Replica {
         }
     }
 
-    /// Whether a snapshot can be taken now.
     pub(super) fn can_snapshot(&self) -> bool {
         !self.applying.is_mid_entry() && !self.is_loading()
     }

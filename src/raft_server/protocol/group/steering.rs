@@ -19,14 +19,14 @@ use super::commands::Reply;
 use super::desk::Backlog;
 use super::lane::Lane;
 use super::replica::Replica;
-use super::state::steering::Waiter;
+use super::state::steering::ChangeWaiter;
 use crate::api::error::{Error, Reason};
 use crate::api::members::Members;
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::{GroupInfo, HostMsg, Sender};
 use crate::protocol::payload::PayloadBuf;
-use crate::protocol::roster::{Change, Roster, configuration};
+use crate::protocol::roster::{Change, Roster, raft_config};
 
 /// Election timeouts between two ticks of a removed server's lane.
 const REMOVED_TICK_FACTOR: u64 = 60;
@@ -52,7 +52,9 @@ impl Replica {
         if let Some(Reply::Change(done)) = reply {
             let generation = self.roster.generation;
             match &result {
-                Ok(_) => self.steering.waiters.push(Waiter { change, generation, deadline, done }),
+                Ok(_) => {
+                    self.steering.waiters.push(ChangeWaiter { change, generation, deadline, done })
+                }
                 Err(error) => done(Err(error.clone().into())),
             }
         }
@@ -102,7 +104,7 @@ impl Replica {
         if !self.steering.is_settled {
             self.steering.is_settled = self.change_members(context);
             self.steering.was_listed |= self.roster.has_member(own);
-            // Without another member's confirmation, a membership that lacks this host may be superseded later in its log.
+            // A later log entry may add this host again, so a membership that omits it does not prove its removal alone.
             let votes = self.lanes.iter().any(|lane| lane.raft.configuration().is_voter(own));
             let knows = self.steering.peer_saw_convergence() || self.steering.was_listed && !votes;
             self.steering.is_removed =
@@ -139,12 +141,14 @@ impl Replica {
         let is_settled =
             merged == logged && steps.iter().all(Option::is_none) && self.members_converged();
         for (lane, target) in self.lanes.iter_mut().zip(steps) {
-            // Wait until the current configuration is merged, because an older requested membership would undo it.
+            // Wait until the lane's configuration entry is merged. Until then the requested members may be stale, and
+            // undo it.
             let point = self.merge.point(lane.log).expect("every lane takes part");
             if let Some(target) = target.filter(|_| point.index >= lane.raft.configuration_index())
             {
                 let stamp = self.merge.stamp(time, lane.raft.last_timestamp());
-                // Raft refuses unless this member leads and may begin a change. The next input tries again.
+                // Ignore an error: Raft refuses unless this member leads and may start a change, and the next input
+                // retries.
                 _ = lane.raft.change_members(context.now, stamp, &target, &mut lane.output);
             }
         }
@@ -258,13 +262,13 @@ impl Replica {
 
     /// Returns when a lane's next Raft tick is due. A removed server ticks only rarely, or it would campaign forever.
     /// It must still tick, because its log may be newer than the report of its removal and make it a voter again.
-    pub(super) fn tick_at(&self, lane: &Lane) -> Time {
+    pub(super) fn next_tick_at(&self, lane: &Lane) -> Time {
         let rests = self.steering.is_removed && !lane.is_leader();
         lane.raft.deadline().max(if rests { lane.rests_until } else { Time(0) })
     }
 
     pub(super) fn tick(&mut self, context: &Context, at: usize) {
-        if self.tick_at(&self.lanes[at]) <= context.now {
+        if self.next_tick_at(&self.lanes[at]) <= context.now {
             self.lanes[at].step(context, Input::Tick);
             if self.steering.is_removed {
                 self.lanes[at].rests_until = context.after_timeouts(REMOVED_TICK_FACTOR);
@@ -299,8 +303,8 @@ impl Replica {
     }
 }
 
-/// Returns a lane's next target configuration, if any. `own` is its current one. `merged` and `logged` are those of all
-/// lanes, at the merge position and at the end of the logs.
+/// Returns the next Raft configuration for a lane, if any. `own` is the lane's current configuration. `merged` and
+/// `logged` are all lanes' configurations at the merge position and at the end of their logs.
 fn next_configuration(
     wanted: &Members,
     own: &Configuration,
@@ -315,43 +319,47 @@ fn next_configuration(
     if own.is_joint() || is_on_its_way {
         return None;
     }
-    // A staged change to other voters is cancelled first, by requesting the current voters.
+    // If the lane is preparing a change to different voters, cancel it first by requesting the current voters.
     let are_everywhere = merged.iter().all(|it| voters.iter().all(|&node| it.is_member(node)));
     let voters = if are_everywhere && !own.is_staged() { &voters } else { &own.voters };
-    Some(configuration(voters, &members)).filter(|target| target != own)
+    Some(raft_config(voters, &members)).filter(|target| target != own)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn lane(voters: &[u64], learners: &[u64]) -> Configuration {
+    fn lane_config(voters: &[u64], learners: &[u64]) -> Configuration {
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        configuration(&nodes(voters), &nodes(&[voters, learners].concat()).into_iter().collect())
+        raft_config(&nodes(voters), &nodes(&[voters, learners].concat()).into_iter().collect())
     }
 
-    fn step(wanted: &str, own: &Configuration, other: &Configuration) -> Option<Configuration> {
+    fn next_config(
+        wanted: &str,
+        own: &Configuration,
+        other: &Configuration,
+    ) -> Option<Configuration> {
         next_configuration(&wanted.parse().expect("a list"), own, &[own, other], &[own, other])
     }
 
     #[test]
     fn each_reconfiguration_step_waits_for_all_lanes() {
         let wanted = "3=c,4=d,5=e";
-        let (old, joined) = (lane(&[1, 2, 3], &[]), lane(&[1, 2, 3], &[4, 5]));
-        let (moved, new) = (lane(&[3, 4, 5], &[1, 2]), lane(&[3, 4, 5], &[]));
-        assert_eq!(step(wanted, &old, &old), Some(joined.clone()));
-        assert_eq!(step(wanted, &joined, &old), None);
-        assert_eq!(step(wanted, &joined, &joined), Some(moved.clone()));
-        assert_eq!(step(wanted, &moved, &joined), None);
-        assert_eq!(step(wanted, &moved, &moved), Some(new.clone()));
-        assert_eq!(step(wanted, &new, &moved), None);
+        let (old, joined) = (lane_config(&[1, 2, 3], &[]), lane_config(&[1, 2, 3], &[4, 5]));
+        let (moved, new) = (lane_config(&[3, 4, 5], &[1, 2]), lane_config(&[3, 4, 5], &[]));
+        assert_eq!(next_config(wanted, &old, &old), Some(joined.clone()));
+        assert_eq!(next_config(wanted, &joined, &old), None);
+        assert_eq!(next_config(wanted, &joined, &joined), Some(moved.clone()));
+        assert_eq!(next_config(wanted, &moved, &joined), None);
+        assert_eq!(next_config(wanted, &moved, &moved), Some(new.clone()));
+        assert_eq!(next_config(wanted, &new, &moved), None);
     }
 
     #[test]
     fn a_staged_change_is_cancelled_if_other_voters_are_requested() {
-        let joined = lane(&[1, 2, 3], &[4]);
+        let joined = lane_config(&[1, 2, 3], &[4]);
         let staged = Configuration { voters_next: [2, 3, 4].map(NodeId).into(), ..joined.clone() };
-        assert_eq!(step("2=b,3=c,4=d", &staged, &joined), None);
-        assert_eq!(step("1=a,2=b,3=c", &staged, &joined), Some(joined));
+        assert_eq!(next_config("2=b,3=c,4=d", &staged, &joined), None);
+        assert_eq!(next_config("1=a,2=b,3=c", &staged, &joined), Some(joined));
     }
 }

@@ -34,7 +34,6 @@ impl Replica {
         self.clock.read(context.now)
     }
 
-    /// Returns the timestamp for a lane's next entry.
     pub(super) fn next_timestamp(&mut self, context: &Context, at: usize) -> WallTime {
         let time = self.log_time(context);
         self.merge.stamp(time, self.lanes[at].raft.last_timestamp())

@@ -21,7 +21,7 @@ use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
 use crate::protocol::frame::GroupMsg;
-use crate::protocol::image::{BodyKind, Header};
+use crate::protocol::image::{BodyKind, SnapshotHeader};
 use crate::protocol::jobs::{Job, Pipe};
 use crate::protocol::link::DedupKey;
 
@@ -91,18 +91,20 @@ impl Replica {
         fetching.is_whole = bytes.is_empty();
         if let Some(pipe) = &fetching.pipe {
             if fetching.merged <= self.merge.index() && self.machine.stored().is_some() {
-                // The log has overtaken the snapshot, so loading it would roll an on-disk machine back.
+                // The applied log has reached the snapshot's index, so loading the snapshot would roll an on-disk
+                // machine back.
                 self.snapshots.writing = WriteState::Abandoned;
             } else {
                 pipe.push(bytes.to_vec());
             }
             return Ok(());
         }
-        let header = Header::decode(bytes)?;
+        let header = SnapshotHeader::decode(bytes)?;
         let is_newer = header.charter == self.charter
             && header.cut.newest.base() == self.id
             && header.cut.index > self.merge.index();
-        // Only an on-disk machine can use records that are ahead of their header, because it skips applied commands.
+        // Only an on-disk machine can load a state that is newer than its snapshot header, because it skips applied
+        // commands.
         let is_usable = matches!(header.contents, BodyKind::Records { extra_commands } if extra_commands == 0 || self.machine.stored().is_some());
         if !is_newer || !is_usable || !context.transfers.may_receive() {
             self.snapshots.writing = WriteState::Idle;
@@ -146,14 +148,14 @@ impl Replica {
         let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer == transfer) else {
             return;
         };
-        // Only a leader reports a pending read: an ex-leader's disk may hang, and the follower must then try the new
-        // leader.
+        // Only a leader reports the chunk as still being read: if an ex-leader's disk hangs, the follower must try the
+        // new one.
         let is_reading = sending.is_next_wanted
             && !sending.pipe.is_closed()
             && self.lanes.iter().any(Lane::is_leader);
         sending.is_next_wanted |= sequence == sending.count;
         if is_reading || context.outbox.is_in_flight(from, DedupKey::Chunk { transfer, sequence }) {
-            self.send(context, from, GroupMsg::ChunkPending { transfer });
+            self.send(context, from, GroupMsg::ChunkPending { transfer_id: transfer });
         } else if sending.count.checked_sub(1) == Some(sequence) {
             self.send_last_chunk(context, from);
         }
@@ -236,13 +238,13 @@ impl Replica {
         self.send(
             context,
             to,
-            GroupMsg::Chunk { transfer: *transfer, sequence: count - 1, bytes: last },
+            GroupMsg::Chunk { transfer_id: *transfer, sequence: count - 1, bytes: last },
         );
     }
 
     fn fetch_next(&mut self, context: &mut Context) {
         let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return };
-        let (from, transfer, sequence) = (fetching.from, fetching.transfer, fetching.sequence);
+        let (from, transfer_id, sequence) = (fetching.from, fetching.transfer, fetching.sequence);
         let is_busy =
             fetching.is_whole || fetching.pipe.as_ref().is_some_and(|it| !it.has_capacity());
         let is_repeat = fetching.silent_since.is_some();
@@ -257,7 +259,7 @@ impl Replica {
         if left.0 == 0 || is_repeat && !self.can_reach(context, from) {
             self.snapshots.writing = if has_job { WriteState::Abandoned } else { WriteState::Idle };
         } else {
-            self.send(context, from, GroupMsg::FetchChunk { transfer, sequence });
+            self.send(context, from, GroupMsg::FetchChunk { transfer_id, sequence });
         }
     }
 }

@@ -17,9 +17,9 @@ const LEADER: NodeId = NodeId(2);
 const TERM: Term = Term(3);
 const TRANSFER: u64 = 7;
 /// The most bytes restored in one event-loop turn. A chunk may exceed its nominal size by one record.
-const TURN_MAX: u64 = (BYTES_PER_TURN + PIECE_BYTES + (1 << 10)) as u64;
+const TURN_BYTES_MAX: u64 = (BYTES_PER_TURN + PIECE_BYTES + (1 << 10)) as u64;
 
-fn map() -> ShardMap {
+fn test_map() -> ShardMap {
     let node = |id| {
         let address = |port: u64| format!("127.0.0.1:{}", port + id);
         let (client_address, peer_address) = (address(7000), address(8000));
@@ -35,7 +35,7 @@ fn config() -> ReactorConfig {
         incarnation: Incarnation(1),
         core: CoreId(0),
         smp: 1,
-        shard_map: map(),
+        shard_map: test_map(),
         seed: 1,
         wall_offset: 0,
         election_timeout: Micros::from_secs(1),
@@ -47,7 +47,7 @@ fn config() -> ReactorConfig {
         live_segments_max: 4,
         entries_memory_max: 1 << 20,
         memory_max: 1 << 30,
-        piece_bytes: 256 << 10,
+        slot_chunk_bytes: 256 << 10,
     }
 }
 
@@ -70,7 +70,6 @@ impl Follower {
         follower
     }
 
-    /// Delivers a batch of messages from the leader.
     fn receive_batch(&mut self, bodies: &[(GroupId, PeerBody<'_>)]) {
         let mut builder = PeerBatchBuilder::default();
         for (group, body) in bodies {
@@ -100,8 +99,8 @@ impl Follower {
     }
 
     fn receiving(&self, group: GroupId) -> &SnapshotReceiver {
-        let i = self.reactor.host.position(group).expect("it is here");
-        self.reactor.host.replicas[i].download.receiving.as_ref().expect("a snapshot is on its way")
+        let i = self.reactor.host.index_of(group).expect("it is here");
+        self.reactor.host.replicas[i].download.receiver.as_ref().expect("a snapshot is on its way")
     }
 
     fn restored_bytes(&self, group: GroupId) -> u64 {
@@ -131,7 +130,7 @@ fn snapshot_chunks(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
     let mut stream = SnapshotStream::new(identity, group, &machine, &members);
     let (mut pieces, mut offset) = (Vec::new(), 0);
     loop {
-        let (bytes, last) = stream.next_piece();
+        let (bytes, last) = stream.next_chunk();
         let next = offset + bytes.len() as u64;
         pieces.push((offset, bytes, last));
         offset = next;
@@ -153,12 +152,12 @@ fn each_turn_restores_one_chunk_and_schedules_the_next() {
         follower.run_turn();
         turns += 1;
         let restored = follower.restored_bytes(G1) - before;
-        assert!(restored > 0 && restored <= TURN_MAX, "{restored} bytes in turn {turns}");
+        assert!(restored > 0 && restored <= TURN_BYTES_MAX, "{restored} bytes in turn {turns}");
         if !follower.waits_to_be_installed(G1) {
             assert_eq!(follower.reactor.deadline(), Time(0), "there is more to do");
-            let i = follower.reactor.host.position(G1).expect("it is here");
+            let i = follower.reactor.host.index_of(G1).expect("it is here");
             let replica = &follower.reactor.host.replicas[i];
-            assert_eq!((replica.applied_index(), replica.machine.keys()), (Index(0), 0));
+            assert_eq!((replica.applied_index(), replica.machine.key_count()), (Index(0), 0));
         }
     }
     assert!(turns > 5, "{turns} turns");
@@ -176,8 +175,8 @@ fn incoming_snapshots_are_restored_round_robin() {
         let before = follower.restored_bytes(G1) + follower.restored_bytes(G2);
         follower.run_turn();
         let (one, other) = (follower.restored_bytes(G1), follower.restored_bytes(G2));
-        assert!(one + other - before <= TURN_MAX, "together");
-        assert!(one.abs_diff(other) <= TURN_MAX, "{one} and {other}");
+        assert!(one + other - before <= TURN_BYTES_MAX, "together");
+        assert!(one.abs_diff(other) <= TURN_BYTES_MAX, "{one} and {other}");
     }
 }
 
@@ -210,6 +209,6 @@ fn an_aborted_snapshot_is_freed_incrementally() {
     }
     let falls = steps.windows(2).map(|pair| pair[0] - pair[1]);
     assert!(steps[0] > 10_000 && falls.max() <= Some(4_096 + 8), "{steps:?}");
-    let i = follower.reactor.host.position(G1).expect("it is here");
-    assert!(follower.reactor.host.replicas[i].download.receiving.is_none());
+    let i = follower.reactor.host.index_of(G1).expect("it is here");
+    assert!(follower.reactor.host.replicas[i].download.receiver.is_none());
 }

@@ -38,7 +38,6 @@ use crate::planted::{PlantedBug, is_planted};
 /// How often a leader repeats a hash request that some member has not answered, before it asks about a newer entry.
 const ROUNDS_MAX: u32 = 10;
 
-/// One replica's state for comparing state hashes with its group.
 #[derive(Debug, Default)]
 pub(crate) struct StateHashes {
     /// The hash request that this replica, as leader, sent last.
@@ -53,7 +52,7 @@ pub(crate) struct StateHashes {
     /// The last index at which all responding members had the same hash. Only this replica's own requests advance it.
     agreed_index: Index,
     /// The last difference between members that this replica found, or that its leader reported.
-    difference: Option<HashMismatch>,
+    last_mismatch: Option<HashMismatch>,
 }
 
 /// A leader's request for the members' hashes after one entry.
@@ -68,9 +67,8 @@ struct HashRequest {
     /// The hashes that have arrived, by member, the leader's included.
     hashes: VecMap<NodeId, u64>,
     /// The members that have no valid hash because they are quarantined.
-    quarantined: Vec<NodeId>,
-    /// The result of comparing the hashes received so far.
-    judgement: HashVerdict,
+    quarantined_members: Vec<NodeId>,
+    comparison_result: HashVerdict,
 }
 
 /// The hashes of replicas whose states differ after the same entry.
@@ -82,26 +80,22 @@ pub(crate) struct HashMismatch {
     pub hashes: VecMap<NodeId, u64>,
 }
 
-/// The result of comparing the members' hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum HashVerdict {
-    /// All known hashes are equal.
     #[default]
     Equal,
     /// A majority of the voters has one hash, and some members have another.
     Diverged {
-        /// The majority's hash.
         majority_hash: u64,
         /// The members with another hash, ascending.
         members: Vec<NodeId>,
     },
-    /// The hashes differ, and none has a majority of the voters.
-    Undecided,
+    NoMajority,
 }
 
 impl StateHashes {
-    /// Returns the entry that a leader asks about next, and the members that have not answered;
-    /// `None` if there is nothing to compare.
+    /// Returns the index at which the leader requests state hashes, and the members that have not answered; `None` if
+    /// there is nothing to compare.
     pub(crate) fn poll(
         &mut self,
         term: Term,
@@ -135,8 +129,8 @@ impl StateHashes {
         self.request = None;
     }
 
-    /// Requests the hash after the entry `index`, and returns it if it is known already. `applied`:
-    /// the last applied entry and the hash after it.
+    /// Requests the state hash at entry `index`, and returns it if it is already known. `applied` is the last applied
+    /// index with its state hash.
     pub(crate) fn request_hash(&mut self, index: Index, applied: (Index, u64)) -> Option<u64> {
         if applied.0 == index {
             self.last_recorded = Some(applied);
@@ -148,13 +142,11 @@ impl StateHashes {
         None
     }
 
-    /// Whether the hash after `index` is wanted.
     #[inline]
     pub(crate) fn is_wanted(&self, index: Index) -> bool {
         self.wanted_index == Some(index)
     }
 
-    /// Records the requested state hash after the entry `index`.
     pub(crate) fn record(&mut self, index: Index, hash: u64) {
         self.wanted_index = None;
         self.last_recorded = Some((index, hash));
@@ -183,8 +175,8 @@ impl StateHashes {
         let question = self.request.as_mut().filter(|question| question.index == index)?;
         match hash {
             Some(hash) => _ = question.hashes.insert(from, hash),
-            None if question.quarantined.contains(&from) => {}
-            None => question.quarantined.push(from),
+            None if question.quarantined_members.contains(&from) => {}
+            None => question.quarantined_members.push(from),
         }
         let judgement = compare_hashes(&question.hashes, configuration);
         let mut expected = configuration.members().filter(|&member| is_up(member));
@@ -192,36 +184,33 @@ impl StateHashes {
         if judgement == HashVerdict::Equal && complete {
             self.agreed_index = index;
         }
-        if judgement == HashVerdict::Undecided && !complete {
+        if judgement == HashVerdict::NoMajority && !complete {
             // A member that has not answered yet may still make a majority.
             return None;
         }
-        self.diverged_members.clone_from(&question.quarantined);
+        self.diverged_members.clone_from(&question.quarantined_members);
         if let HashVerdict::Diverged { members, .. } = &judgement {
             self.diverged_members.extend(members);
         }
-        if judgement == question.judgement {
+        if judgement == question.comparison_result {
             return None;
         }
-        question.judgement = judgement.clone();
+        question.comparison_result = judgement.clone();
         let hashes = question.hashes.clone();
-        self.difference = Some(HashMismatch { index, hashes });
+        self.last_mismatch = Some(HashMismatch { index, hashes });
         Some(judgement)
     }
 
-    /// Records a difference that the leader has reported.
-    pub(crate) fn record_difference(&mut self, index: Index, hashes: VecMap<NodeId, u64>) {
-        self.difference = Some(HashMismatch { index, hashes });
+    pub(crate) fn record_mismatch(&mut self, index: Index, hashes: VecMap<NodeId, u64>) {
+        self.last_mismatch = Some(HashMismatch { index, hashes });
     }
 
-    /// Whether `member` is known to hold another state than the majority.
     pub(super) fn has_diverged(&self, member: NodeId) -> bool {
         self.diverged_members.contains(&member)
     }
 
-    /// The last difference between members that is known here.
-    pub(crate) fn difference(&self) -> Option<&HashMismatch> {
-        self.difference.as_ref()
+    pub(crate) fn last_mismatch(&self) -> Option<&HashMismatch> {
+        self.last_mismatch.as_ref()
     }
 
     /// The last entry after which this replica, as leader, found all hashes equal.
@@ -248,13 +237,13 @@ impl HashRequest {
             index,
             rounds: 0,
             hashes: VecMap::new(),
-            quarantined: Vec::new(),
-            judgement: HashVerdict::default(),
+            quarantined_members: Vec::new(),
+            comparison_result: HashVerdict::default(),
         }
     }
 
     fn has_answered(&self, member: NodeId) -> bool {
-        self.hashes.contains_key(&member) || self.quarantined.contains(&member)
+        self.hashes.contains_key(&member) || self.quarantined_members.contains(&member)
     }
 }
 
@@ -273,7 +262,7 @@ fn compare_hashes(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -
             let wrong = hashes.iter().filter(|(_, hash)| **hash != majority_hash);
             HashVerdict::Diverged { majority_hash, members: wrong.map(|(node, _)| *node).collect() }
         }
-        None => HashVerdict::Undecided,
+        None => HashVerdict::NoMajority,
     }
 }
 

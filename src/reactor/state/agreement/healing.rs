@@ -12,19 +12,17 @@ use sunstar_base::{Micros, Time};
 /// The backoff after the first repair attempt, in election timeouts.
 const FIRST_BACKOFF_TIMEOUTS: u64 = 1;
 
-/// The maximum number of times that the backoff between repair attempts doubles.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
-/// How many attempts healing may normally take. Further ones are logged as errors.
+/// The number of attempts that repairing a diverged replica may normally take. Further ones are logged as errors.
 const NORMAL_ATTEMPTS_MAX: u32 = 3;
 
 /// One replica's attempts to take over its leader's state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RepairBackoff {
-    /// How often the replica has asked for the state, in this quarantine and in those shortly
-    /// before.
+    /// The number of repair snapshots requested in this quarantine and in those shortly before it.
     attempts: u32,
-    /// The earliest time of the next request. It is postponed while an attempt is in flight.
+    /// The earliest time of the next request for a repair snapshot. It is postponed while an attempt is in flight.
     next_attempt_at: Time,
 }
 
@@ -36,7 +34,7 @@ impl RepairBackoff {
         }
     }
 
-    /// Postpones the next request while an attempt is in flight: the pause counts from its end.
+    /// Restarts the backoff while a repair attempt is in flight, so that the delay counts from the attempt's end.
     pub(crate) fn postpone(&mut self, now: Time, timeout: Micros) {
         self.next_attempt_at = now + backoff(self.attempts, timeout);
     }
@@ -51,8 +49,7 @@ impl RepairBackoff {
         true
     }
 
-    /// How often the replica has asked for the state, in this quarantine and in those shortly
-    /// before.
+    /// Returns the number of repair snapshots requested in this quarantine and in those shortly before it.
     pub(crate) fn attempts(&self) -> u32 {
         self.attempts
     }

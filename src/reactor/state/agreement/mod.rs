@@ -19,14 +19,13 @@ pub(crate) struct DivergenceState {
     pub is_scheduled: bool,
     /// Set while the replica's state is known to have diverged, or lacks entries that it needs to continue.
     pub quarantine: Option<Box<Quarantine>>,
-    /// The replica's attempts to get its leader's state.
+    /// The backoff state of a diverged replica's requests for its leader's snapshot.
     pub healing: RepairBackoff,
     /// The comparisons of the replica's state hash with the other members'.
     pub hashes: StateHashes,
 }
 
 impl DivergenceState {
-    /// Whether `member` is known to hold another state than the majority.
     pub(crate) fn has_diverged(&self, member: NodeId) -> bool {
         self.hashes.has_diverged(member)
     }
@@ -36,9 +35,8 @@ impl DivergenceState {
         self.hashes.agreed_index()
     }
 
-    /// Returns the last mismatch found between the members' state hashes.
-    pub(crate) fn difference(&self) -> Option<&HashMismatch> {
-        self.hashes.difference()
+    pub(crate) fn last_mismatch(&self) -> Option<&HashMismatch> {
+        self.hashes.last_mismatch()
     }
 
     pub(crate) fn heal_attempts(&self) -> u32 {

@@ -46,14 +46,14 @@ pub(crate) struct Answers {
 
 /// The header fields shared by all replies of one group.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Context {
+pub(crate) struct Header {
     pub group: GroupId,
     pub epoch: u64,
     pub leader: Option<NodeId>,
 }
 
-impl Context {
-    fn head(self, request: u64, outcome: Outcome) -> ReplyHead {
+impl Header {
+    fn reply_head(self, request: u64, outcome: Outcome) -> ReplyHead {
         ReplyHead {
             request,
             session: SessionId(0),
@@ -72,12 +72,12 @@ impl Answers {
         waiting: Waiter,
         number: i64,
         value: &[u8],
-        context: Context,
+        context: Header,
         replies: &mut Replies,
     ) {
         let answer = Answer { status: Status::Ok, number, index: Index::ZERO, position: 0 };
         self.builder.push(answer, Some(value));
-        let head = context.head(waiting.request, Outcome::Ok);
+        let head = context.reply_head(waiting.request, Outcome::Ok);
         replies.send_values(waiting.origin, &head, &mut self.builder);
     }
 
@@ -87,10 +87,10 @@ impl Answers {
         waiting: Waiter,
         outcome: Outcome,
         detail: Option<&str>,
-        context: Context,
+        context: Header,
         replies: &mut Replies,
     ) {
-        let head = context.head(waiting.request, outcome);
+        let head = context.reply_head(waiting.request, outcome);
         replies.send_refusal(waiting.origin, &head, detail, &mut self.builder);
     }
 
@@ -100,10 +100,10 @@ impl Answers {
         waiting: Waiter,
         outcome: Outcome,
         elsewhere: &[SlotRun],
-        context: Context,
+        context: Header,
         replies: &mut Replies,
     ) {
-        let head = context.head(waiting.request, outcome);
+        let head = context.reply_head(waiting.request, outcome);
         self.builder.set_redirects(elsewhere);
         replies.send(waiting.origin, &head, &mut self.builder);
     }

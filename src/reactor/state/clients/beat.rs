@@ -25,16 +25,16 @@ use crate::messages::requests::Origin;
 /// anyway, so the period is no longer than its existing latency.
 const CPU_WAITS_PER_PERIOD: u64 = 8;
 /// The shortest batching period. A core that would need a shorter one is not short of CPU, and delays nothing.
-const PERIOD_MIN: Micros = Micros(1 << 10);
+const BATCH_PERIOD_MIN: Micros = Micros(1 << 10);
 /// The longest batching period, and so the longest that a request is delayed.
 const PERIOD_MAX: Micros = Micros(1 << 12);
 /// The bytes of requests in one batching period from which they are processed without further delay.
-const BYTES_MAX: usize = 4 << 10;
+const BATCH_BYTES_MAX: usize = 4 << 10;
 /// The score gained for a period with requests from several senders. Any other period loses 1, so batching starts if
 /// more than one period in eight has several senders.
 const MULTI_SENDER_SCORE: u8 = 7;
-/// The score from which requests are delayed for batching. The score is capped at twice this value.
-const SCORE_MIN: u8 = 32;
+/// The score (how often several senders were active) at which batching starts. The score is capped at twice this.
+const BATCHING_SCORE_MIN: u8 = 32;
 
 /// Decides whether, and until when, a core delays small requests in order to batch them.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl BatchTimer {
     /// Sets the batching period from the core's recent wait for a CPU per event-loop turn.
     pub(crate) fn set_cpu_wait(&mut self, wait: Micros) {
         let longest = wait.0.saturating_mul(CPU_WAITS_PER_PERIOD).min(PERIOD_MAX.0);
-        self.period = (longest >= PERIOD_MIN.0).then(|| Micros(1 << longest.ilog2()));
+        self.period = (longest >= BATCH_PERIOD_MIN.0).then(|| Micros(1 << longest.ilog2()));
     }
 
     /// Records a request of `length` bytes, and decides whether to delay it. `wall` is the wall clock at `now`.
@@ -78,8 +78,8 @@ impl BatchTimer {
             return;
         };
         if let Some(over) = self.last_period.take_if(|last| last.end <= now) {
-            self.batching_score = if over.has_several_senders && over.bytes < BYTES_MAX {
-                (self.batching_score + MULTI_SENDER_SCORE).min(2 * SCORE_MIN)
+            self.batching_score = if over.has_several_senders && over.bytes < BATCH_BYTES_MAX {
+                (self.batching_score + MULTI_SENDER_SCORE).min(2 * BATCHING_SCORE_MIN)
             } else {
                 self.batching_score.saturating_sub(1)
             };
@@ -94,12 +94,13 @@ impl BatchTimer {
         current.has_several_senders |=
             sender != current.first_request.0 && now > current.first_request.1;
         current.bytes += length;
-        self.release_at =
-            (self.batching_score >= SCORE_MIN && current.bytes < BYTES_MAX).then_some(current.end);
+        self.release_at = (self.batching_score >= BATCHING_SCORE_MIN
+            && current.bytes < BATCH_BYTES_MAX)
+            .then_some(current.end);
     }
 
-    /// Ends the batching delay if its tick has passed. Returns whether requests are still delayed.
-    pub(crate) fn advance(&mut self, now: Time) -> bool {
+    /// Ends the batching delay if its deadline has passed. Returns whether requests are still delayed.
+    pub(crate) fn update_delay(&mut self, now: Time) -> bool {
         self.release_at.take_if(|due| *due <= now);
         self.release_at.is_some()
     }

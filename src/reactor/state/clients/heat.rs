@@ -3,13 +3,12 @@
 use sunstar_base::{SLOT_COUNT, Slot};
 
 /// The number of hot key candidates, N. A key with more than 1/N of the commands is almost surely found.
-const KEYS: usize = 256;
+const HOT_KEY_CANDIDATES: usize = 256;
 
 /// The most bytes of a key that are kept.
-pub(crate) const PREFIX_MAX: usize = 128;
+pub(crate) const KEY_PREFIX_BYTES_MAX: usize = 128;
 
-/// Commands by slot and by key since the last reading. Each sample stands for all commands since
-/// the previous sample.
+/// Command counts by slot and key since the last report. A sample counts for all commands since the previous one.
 #[derive(Debug, Default)]
 pub(crate) struct HotSpots {
     /// Commands by slot; empty until the first sample.
@@ -26,7 +25,7 @@ struct HotKeyCandidate {
     vote_margin: u32,
     /// The number of samples and of commands seen for the key since it became the candidate.
     samples: u32,
-    commands: u32,
+    command_count: u32,
 }
 
 impl HotSpots {
@@ -35,22 +34,24 @@ impl HotSpots {
     pub(super) fn record(&mut self, slot: Slot, key: &[u8], commands: u32) {
         if self.slots.is_empty() {
             (self.slots, self.keys) =
-                (vec![0; SLOT_COUNT.into()], vec![HotKeyCandidate::default(); KEYS]);
+                (vec![0; SLOT_COUNT.into()], vec![HotKeyCandidate::default(); HOT_KEY_CANDIDATES]);
         }
         self.slots[slot.position()] = self.slots[slot.position()].saturating_add(commands);
-        let (known, key) =
-            (&mut self.keys[slot.position() % KEYS], &key[..key.len().min(PREFIX_MAX)]);
+        let (known, key) = (
+            &mut self.keys[slot.position() % HOT_KEY_CANDIDATES],
+            &key[..key.len().min(KEY_PREFIX_BYTES_MAX)],
+        );
         if known.slot != slot || known.key != key {
             if key.is_empty() || known.vote_margin > commands {
                 known.vote_margin = known.vote_margin.saturating_sub(commands);
                 return;
             }
             key.clone_into(&mut known.key);
-            (known.slot, known.vote_margin, known.samples, known.commands) = (slot, 0, 0, 0);
+            (known.slot, known.vote_margin, known.samples, known.command_count) = (slot, 0, 0, 0);
         }
         known.samples = known.samples.saturating_add(1);
         known.vote_margin = known.vote_margin.saturating_add(commands);
-        known.commands = known.commands.saturating_add(commands);
+        known.command_count = known.command_count.saturating_add(commands);
     }
 
     /// The estimated number of commands on `slot`.
@@ -61,7 +62,7 @@ impl HotSpots {
     /// The keys that were sampled more than once, with their commands.
     pub(crate) fn hot_keys(&self) -> impl Iterator<Item = (Slot, &[u8], u32)> {
         let hot = self.keys.iter().filter(|it| it.samples > 1 && !it.key.is_empty());
-        hot.map(|it| (it.slot, &it.key[..], it.commands))
+        hot.map(|it| (it.slot, &it.key[..], it.command_count))
     }
 }
 

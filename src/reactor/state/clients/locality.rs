@@ -20,20 +20,20 @@ const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
 pub struct Locality {
     /// Calls that used keys of several slots, declared or not.
     pub multi_slot_calls: u64,
-    /// Commands whose slots were sampled.
+    /// The number of commands whose slots were sampled.
     pub samples: u64,
-    /// Samples with the same slot as the one before.
+    /// The number of sampled commands whose slot equals that of the previous sample.
     pub same_slot_samples: u64,
     last_slot: Option<Slot>,
-    skipped: usize,
+    commands_since_sample: usize,
 }
 
 impl Locality {
-    /// Counts a frame's commands, and samples one if enough have passed since the last sample.
+    /// Counts a frame's commands, and samples one once `SAMPLE_EVERY` commands have run since the last sample.
     #[inline]
     pub(super) fn record_frame(&mut self, operations: Operations<'_>, heat: &mut HotSpots) {
-        self.skipped += operations.len();
-        if self.skipped >= SAMPLE_EVERY {
+        self.commands_since_sample += operations.len();
+        if self.commands_since_sample >= SAMPLE_EVERY {
             self.sample(operations, heat);
         }
     }
@@ -46,15 +46,15 @@ impl Locality {
         let slot = operation.and_then(|operation| operation.slot());
         if let Some((slot, operation)) = slot.zip(operation) {
             if operation.flags & BY_SLOT == 0 {
-                heat.record(slot, operation.key, self.skipped as u32);
+                heat.record(slot, operation.key, self.commands_since_sample as u32);
             } else {
                 let call = Some(operation.value).filter(|call| call.len() <= PARSED_CALL_BYTES_MAX);
                 let key = call.and_then(|call| first_key(call, slot));
-                heat.record(slot, &key.unwrap_or_default(), self.skipped as u32);
+                heat.record(slot, &key.unwrap_or_default(), self.commands_since_sample as u32);
             }
         }
         self.samples += 1;
         self.same_slot_samples += u64::from(slot == self.last_slot);
-        (self.last_slot, self.skipped) = (slot, 0);
+        (self.last_slot, self.commands_since_sample) = (slot, 0);
     }
 }

@@ -21,7 +21,7 @@ use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
 use self::answers::entries::EntryContext;
-use self::answers::{Answers, Context, Counters};
+use self::answers::{Answers, Counters, Header};
 use self::proposed::PendingProposals;
 use self::queue::Queue;
 use self::reads::Reads;
@@ -45,7 +45,6 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// Whether commands wait to be proposed.
     pub(crate) fn has_commands(&self) -> bool {
         !self.queue.is_empty()
     }
@@ -57,12 +56,12 @@ impl Requests {
 
     /// Whether a read-index round needs to start, or a confirmed one waits for its index to be applied.
     pub(crate) fn has_reads_due(&self) -> bool {
-        self.reads.has_confirmed() || self.reads.wants_round().is_some()
+        self.reads.has_confirmed() || self.reads.due_round_id().is_some()
     }
 
     /// Starts a read-index round to be confirmed by `lane`, if reads are waiting. Returns the round's ID.
-    pub(crate) fn begin_round_at(&mut self, lane: GroupId) -> Option<u64> {
-        let context = self.reads.wants_round()?;
+    pub(crate) fn start_lane_read_round(&mut self, lane: GroupId) -> Option<u64> {
+        let context = self.reads.due_round_id()?;
         self.reads.start_round(context, Some(lane));
         Some(context)
     }
@@ -87,7 +86,7 @@ impl Requests {
 
     /// The connections that await an answer.
     pub(crate) fn origins(&self) -> BTreeSet<Origin> {
-        let proposed = self.proposed.all().flatten();
+        let proposed = self.proposed.waiters().flatten();
         (self.suspension.waiters().iter())
             .chain(proposed)
             .chain(self.queue.waiters())
@@ -111,7 +110,7 @@ impl Outbox {
         &mut self,
         mut hosted: ApplyTarget<'_>,
         entry: &raft::Entry,
-        context: Context,
+        context: Header,
     ) {
         let (applying, replies) =
             (EntryContext { entry, waiters: &[], context }, &mut self.replies);
@@ -127,7 +126,7 @@ impl Outbox {
         &mut self,
         waiting: Waiter,
         result: Result<(i64, Vec<u8>), (Outcome, &str)>,
-        context: Context,
+        context: Header,
     ) {
         let Self { answers, replies } = self;
         match result {
@@ -148,7 +147,7 @@ impl Outbox {
 
     /// Passes another core's replies on to a connection of this core's gateway.
     pub(crate) fn relay_local(&mut self, LocalReplies { connection, replies }: LocalReplies) {
-        self.replies.buffer(Origin { core: None, connection }).local.extend(replies);
+        self.replies.buffer(Origin { core: None, connection }).local_replies.extend(replies);
     }
 
     /// Moves the pending replies to `effects`.
@@ -170,7 +169,7 @@ impl Outbox {
 
     /// Replies with `outcome` to every request in `waiting`: it was rejected here, or its outcome
     /// is unknown.
-    pub(crate) fn refuse_all(&mut self, waiting: &[Waiter], outcome: Outcome, context: Context) {
+    pub(crate) fn refuse_all(&mut self, waiting: &[Waiter], outcome: Outcome, context: Header) {
         for &waiting in waiting {
             self.answers.refuse(waiting, outcome, None, context, &mut self.replies);
         }

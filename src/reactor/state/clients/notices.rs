@@ -17,7 +17,7 @@ pub(crate) struct BusyNotices {
 
 impl BusyNotices {
     /// Records that the replica has a suspended command. Returns whether its clients are due a busy notice.
-    pub(crate) fn note_busy(&mut self, now: Time, turn: u64) -> bool {
+    pub(crate) fn record_busy(&mut self, now: Time, turn: u64) -> bool {
         // Count turns too: on a starved machine one turn can take a whole interval, and must not look like idleness.
         let is_long_ago =
             |(at, then): (Time, u64)| now.since(at) >= NOTICE_INTERVAL && turn > then + 1;
@@ -38,14 +38,14 @@ mod tests {
     fn only_a_group_that_stays_busy_gives_notices() {
         let mut notices = BusyNotices::default();
         let moments = [0, 300, 499, 500, 700, 1_000, 1_600, 2_000, 2_100];
-        let given = moments.into_iter().filter(|&at| notices.note_busy(Time(at * 1_000), at));
+        let given = moments.into_iter().filter(|&at| notices.record_busy(Time(at * 1_000), at));
         assert_eq!(given.collect::<Vec<_>>(), [500, 1_000, 2_100]);
     }
 
     #[test]
     fn a_slow_turn_does_not_count_as_idle() {
         let mut notices = BusyNotices::default();
-        let given = [0, 1, 2].map(|turn| notices.note_busy(Time(turn * 700_000), turn));
+        let given = [0, 1, 2].map(|turn| notices.record_busy(Time(turn * 700_000), turn));
         assert_eq!(given, [false, true, true]);
     }
 }

@@ -12,12 +12,11 @@ use sunstar_base::{Index, Term};
 /// The requests that await entries, in the order in which the entries were proposed.
 #[derive(Debug)]
 pub(crate) struct PendingProposals<T> {
-    queue: VecDeque<Pending<T>>,
+    queue: VecDeque<PendingProposal<T>>,
 }
 
-/// A proposed entry, and the request that awaits it.
 #[derive(Debug)]
-pub(crate) struct Pending<T> {
+pub(crate) struct PendingProposal<T> {
     pub term: Term,
     pub index: Index,
     pub waiter: T,
@@ -34,17 +33,16 @@ impl<T> PendingProposals<T> {
         self.queue.is_empty()
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &T> {
+    pub(super) fn waiters(&self) -> impl Iterator<Item = &T> {
         self.queue.iter().map(|awaited| &awaited.waiter)
     }
 
-    /// Records that `waiter` awaits the entry that was just proposed.
     pub(crate) fn push(&mut self, term: Term, index: Index, waiter: T) {
-        self.queue.push_back(Pending { term, index, waiter });
+        self.queue.push_back(PendingProposal { term, index, waiter });
     }
 
     /// Removes and returns the oldest request whose entry's index is at most `index`.
-    pub(crate) fn take_upto(&mut self, index: Index) -> Option<Pending<T>> {
+    pub(crate) fn take_upto(&mut self, index: Index) -> Option<PendingProposal<T>> {
         // Indices ascend within the newest term, so the search can stop at its first entry.
         let last_term = self.queue.back()?.term;
         let first = self.queue.iter().position(|it| it.index <= index || it.term == last_term)?;
@@ -54,8 +52,7 @@ impl<T> PendingProposals<T> {
         self.queue.remove(first)
     }
 
-    /// Removes and returns the oldest request.
-    pub(crate) fn take_first(&mut self) -> Option<Pending<T>> {
+    pub(crate) fn take_first(&mut self) -> Option<PendingProposal<T>> {
         self.queue.pop_front()
     }
 }

@@ -24,20 +24,19 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 const SIZE_LIMIT_FRAME_BYTES: usize = 48;
 
 /// The size from which a frame keeps its own buffer instead of being appended to the previous frame's.
-const LARGE_BYTES: usize = 4 << 10;
+const LARGE_FRAME: usize = 4 << 10;
 
 /// A proposal whose payload is split into buffers: `earlier_buffers`, followed by the payload of `proposal`.
 #[derive(Debug, Default)]
 struct ProposalParts {
     earlier_buffers: Vec<AlignedBuf>,
     proposal: Proposal,
-    /// The total bytes of all payload buffers.
     bytes: usize,
 }
 
 impl ProposalParts {
     fn should_append(&self, length: usize) -> bool {
-        length < LARGE_BYTES && !self.proposal.payload.is_empty()
+        length < LARGE_FRAME && !self.proposal.payload.is_empty()
     }
 
     fn start_part(&mut self, part: AlignedBuf) {
@@ -82,12 +81,11 @@ impl Queue {
         self.proposals.iter().flat_map(|parts| &parts.proposal.waiters)
     }
 
-    /// The bytes of all queued proposals.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether another frame of `length` bytes would exceed the bound.
+    /// Whether another frame of `length` bytes would exceed `QUEUE_BYTES_MAX`.
     pub(crate) fn is_full(&self, length: usize) -> bool {
         self.bytes + length > QUEUE_BYTES_MAX
     }
@@ -122,7 +120,6 @@ impl Queue {
         parts.proposal.waiters.extend_from_slice(waiting);
     }
 
-    /// Takes the oldest proposal.
     pub(crate) fn pop(&mut self) -> Option<Proposal> {
         let parts = self.proposals.pop_front()?;
         self.bytes -= parts.bytes;
@@ -168,7 +165,7 @@ mod tests {
     #[test]
     fn frames_keep_their_order_whatever_their_size_and_origin() {
         let sizes =
-            [64, LARGE_BYTES, 8, 8, 2 * LARGE_BYTES, LARGE_BYTES, ENTRY_BYTES_MAX - 64, 64, 8];
+            [64, LARGE_FRAME, 8, 8, 2 * LARGE_FRAME, LARGE_FRAME, ENTRY_BYTES_MAX - 64, 64, 8];
         let frames: Vec<_> = (1..).zip(sizes).map(|(byte, size)| vec![byte; size]).collect();
         let mut queue = Queue::default();
         for (request, frame) in (0..).zip(&frames) {

@@ -13,7 +13,6 @@ pub(crate) struct ReadCopies {
 }
 
 impl ReadCopies {
-    /// The bytes of the scratch copies of all groups but `group`.
     pub(crate) fn bytes_excluding(&self, group: GroupId) -> u64 {
         self.groups.iter().filter(|(other, _)| **other != group).map(|(_, bytes)| bytes).sum()
     }

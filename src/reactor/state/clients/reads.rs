@@ -27,11 +27,11 @@ use crate::messages::requests::Waiter;
 const ROUNDS_MAX: usize = 2;
 
 /// The maximum bytes of read frames that one group queues for its next read-index round.
-const BYTES_MAX: usize = 8 << 20;
+const QUEUED_BYTES_MAX: usize = 8 << 20;
 
 /// The reads that share one read-index round: `waiters[i]` awaits the answer to the i-th frame.
 #[derive(Debug, Default)]
-pub(crate) struct Round {
+pub(crate) struct Batch {
     pub frames: AlignedBuf,
     pub waiters: Vec<Waiter>,
     /// How many requests at the start of `waiters` are answered.
@@ -47,11 +47,11 @@ pub(crate) struct Round {
 /// The pending reads of one group, batched into read-index rounds.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    next_round: Round,
-    /// Rounds that wait for their read index, each with its context, oldest first.
-    in_flight: VecDeque<(u64, Round)>,
+    next_round: Batch,
+    /// The batches of reads that wait for their read index, each with its ID, oldest first.
+    in_flight: VecDeque<(u64, Batch)>,
     /// The confirmed read rounds whose read index is not applied yet.
-    confirmed: VecDeque<(Index, Round)>,
+    confirmed: VecDeque<(Index, Batch)>,
     /// The ID, passed to Raft as the read context, of the newest round.
     last_round_id: u64,
     /// The bytes of frames in all rounds.
@@ -60,7 +60,7 @@ pub(crate) struct Reads {
 
 impl Reads {
     pub(crate) fn is_full(&self, length: usize) -> bool {
-        self.next_round.frames.len() + length > BYTES_MAX
+        self.next_round.frames.len() + length > QUEUED_BYTES_MAX
     }
 
     /// The bytes of the frames of all unanswered reads.
@@ -75,12 +75,12 @@ impl Reads {
     }
 
     /// Returns the ID for a new read-index round, if one should start.
-    pub(crate) fn wants_round(&self) -> Option<u64> {
+    pub(crate) fn due_round_id(&self) -> Option<u64> {
         let wanted = !self.next_round.waiters.is_empty() && self.in_flight.len() < ROUNDS_MAX;
         wanted.then_some(self.last_round_id + 1)
     }
 
-    /// Whether all reads gathered so far may be answered from a state that is out of date.
+    /// Whether all reads queued for the next read-index round tolerate stale data.
     pub(crate) fn allow_stale_state(&self) -> bool {
         let is_provisional =
             |it: Operation<'_>| it.kind == OperationKind::Call && is_provisional_read(it.value);
@@ -89,16 +89,15 @@ impl Reads {
         })
     }
 
-    /// Records that the round `context` has begun, with all reads gathered so far. `lane`: the lane that was asked,
-    /// unless it is the group's first.
+    /// Starts the read-index round `context` with all queued reads. `lane` is the lane that confirms the round, or
+    /// `None` for the group's first lane.
     pub(crate) fn start_round(&mut self, context: u64, lane: Option<GroupId>) {
         assert_eq!(context, self.last_round_id + 1, "rounds begin in order");
         self.last_round_id = context;
-        let round = Round { lane, ..std::mem::take(&mut self.next_round) };
+        let round = Batch { lane, ..std::mem::take(&mut self.next_round) };
         self.in_flight.push_back((context, round));
     }
 
-    /// Marks the round `context` as confirmed, with read index `index`.
     pub(crate) fn confirm(&mut self, context: u64, index: Index) {
         if let Some(round) = self.remove(context) {
             self.confirmed.push_back((index, round));
@@ -106,7 +105,7 @@ impl Reads {
     }
 
     /// Removes and returns the round `context`, which Raft could not confirm.
-    pub(crate) fn take_failed(&mut self, context: u64) -> Option<Round> {
+    pub(crate) fn take_failed(&mut self, context: u64) -> Option<Batch> {
         let round = self.remove(context)?;
         self.bytes -= round.frames.len();
         Some(round)
@@ -114,20 +113,20 @@ impl Reads {
 
     /// Adds a failed round's reads to the next round. That is safe, because no client has had a
     /// reply.
-    pub(crate) fn retry(&mut self, round: Round) {
+    pub(crate) fn retry(&mut self, round: Batch) {
         self.bytes += round.frames.len();
         self.next_round.frames.extend_from_slice(&round.frames);
         self.next_round.waiters.extend(round.waiters);
     }
 
-    /// Removes and returns a round that may be answered. `sees` tells whether the state includes a lane's log up to an
-    /// index, and `clock` is the log's time in that state.
+    /// Removes and returns a confirmed batch of reads that can be answered now. `sees` returns whether a lane's log is
+    /// applied up to an index, and `clock` is the applied log time.
     pub(crate) fn pop_confirmed(
         &mut self,
         clock: WallTime,
         sees: impl Fn(Option<GroupId>, Index) -> bool,
-    ) -> Option<Round> {
-        let may = |(index, round): &(Index, Round)| {
+    ) -> Option<Batch> {
+        let may = |(index, round): &(Index, Batch)| {
             round.awaited_time <= clock && sees(round.lane, *index)
         };
         let at = self.confirmed.iter().position(may)?;
@@ -137,7 +136,7 @@ impl Reads {
     }
 
     /// Puts back a confirmed round that is only partly answered.
-    pub(crate) fn put_back(&mut self, round: Round) {
+    pub(crate) fn put_back(&mut self, round: Batch) {
         self.bytes += round.frames.len();
         self.confirmed.push_front((Index::ZERO, round));
     }
@@ -154,14 +153,14 @@ impl Reads {
     }
 
     /// Removes and returns the reads that have no round yet, when there is no leader to ask.
-    pub(crate) fn take_next_round(&mut self) -> Round {
+    pub(crate) fn take_next_round(&mut self) -> Batch {
         self.bytes -= self.next_round.frames.len();
         std::mem::take(&mut self.next_round)
     }
 
     /// Removes and returns all reads, to refuse them. Raft may still answer their rounds, which is harmless because no
     /// context is used twice.
-    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Round> {
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Batch> {
         self.bytes = 0;
         let asked = self.in_flight.drain(..).map(|(_, round)| round);
         let confirmed = self.confirmed.drain(..).map(|(_, round)| round);
@@ -178,7 +177,7 @@ impl Reads {
         self.next_round.waiters.is_empty() && self.in_flight.is_empty() && self.confirmed.is_empty()
     }
 
-    fn remove(&mut self, context: u64) -> Option<Round> {
+    fn remove(&mut self, context: u64) -> Option<Batch> {
         let at = self.in_flight.iter().position(|(asked, _)| *asked == context)?;
         self.in_flight.remove(at).map(|(_, round)| round)
     }
@@ -200,11 +199,11 @@ mod tests {
     fn a_late_confirmation_does_not_apply_to_a_newer_round() {
         let mut reads = Reads::default();
         reads.push(pending_request(1), b"first");
-        let first = reads.wants_round().expect("one waits");
+        let first = reads.due_round_id().expect("one waits");
         reads.start_round(first, None);
         assert_eq!(reads.take_all().map(|round| round.waiters.len()).sum::<usize>(), 1);
         reads.push(pending_request(2), b"second");
-        let second = reads.wants_round().expect("one waits");
+        let second = reads.due_round_id().expect("one waits");
         reads.start_round(second, None);
         reads.confirm(first, Index(7));
         assert!(!reads.has_confirmed(), "it saw what was committed before the second read came");

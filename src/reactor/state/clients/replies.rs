@@ -8,7 +8,7 @@ use sunstar_base::ConnectionId;
 use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, is_local};
 use sunstar_wire::map::ClusterView;
 
-use crate::effects::{Close, CoreMessage, CoreSend, Effects, LocalReplies, Reply};
+use crate::effects::{CloseConnection, CoreMessage, CoreSend, Effects, LocalReplies, Reply};
 use crate::messages::requests::{Origin, Waiter};
 
 /// The approximate limit on the bytes of values returned to readers in one event-loop turn.
@@ -17,11 +17,11 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// The buffered replies of the current event-loop turn.
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
-    buffers: BTreeMap<Origin, Buffer>,
+    buffers: BTreeMap<Origin, ReplyBuffer>,
     /// Replies of earlier turns that wait for Pub/Sub messages, each with the number of the last
     /// message that must arrive first.
-    withheld: VecDeque<(u64, BTreeMap<Origin, Buffer>)>,
-    closes: Vec<Close>,
+    withheld: VecDeque<(u64, BTreeMap<Origin, ReplyBuffer>)>,
+    closes: Vec<CloseConnection>,
     /// The bytes of read replies in the current event-loop turn.
     value_bytes: usize,
 }
@@ -29,14 +29,14 @@ pub(crate) struct Replies {
 /// One connection's replies of an event-loop turn: frames for a socket, or values for the local gateway. The other
 /// field stays empty.
 #[derive(Debug, Default)]
-pub(super) struct Buffer {
+pub(super) struct ReplyBuffer {
     /// Whole frames, for a socket.
     pub(super) frames: Vec<u8>,
-    pub(super) local: Vec<LocalReply>,
+    pub(super) local_replies: Vec<LocalReply>,
 }
 
 impl Replies {
-    pub(super) fn buffer(&mut self, origin: Origin) -> &mut Buffer {
+    pub(super) fn buffer(&mut self, origin: Origin) -> &mut ReplyBuffer {
         self.buffers.entry(origin).or_default()
     }
 
@@ -44,7 +44,7 @@ impl Replies {
     pub(super) fn send(&mut self, origin: Origin, head: &ReplyHead, builder: &mut ReplyBuilder) {
         let buffer = self.buffer(origin);
         if is_local(origin.connection) {
-            buffer.local.push(LocalReply::Answers(builder.take(head)));
+            buffer.local_replies.push(LocalReply::Answers(builder.take(head)));
         } else {
             builder.encode(head, &mut buffer.frames);
         }
@@ -81,7 +81,7 @@ impl Replies {
     pub(crate) fn send_map(&mut self, Waiter { origin, request }: Waiter, view: ClusterView) {
         let buffer = self.buffer(origin);
         if is_local(origin.connection) {
-            buffer.local.push(LocalReply::Map(view));
+            buffer.local_replies.push(LocalReply::Map(view));
         } else {
             view.encode(request, &mut buffer.frames);
         }
@@ -94,7 +94,7 @@ impl Replies {
 
     /// Closes a connection of this core after its replies.
     pub(crate) fn close(&mut self, connection: ConnectionId, reason: String) {
-        self.closes.push(Close { connection, reason });
+        self.closes.push(CloseConnection { connection, reason });
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -113,7 +113,7 @@ impl Replies {
             self.withhold(undelivered.filter(|_| self.closes.is_empty()));
         }
         while let Some((Origin { core, connection }, buffer)) = self.buffers.pop_first() {
-            let Buffer { frames: bytes, local: replies } = buffer;
+            let ReplyBuffer { frames: bytes, local_replies: replies } = buffer;
             match (core, is_local(connection)) {
                 (None, false) => effects.replies.push(Reply { connection, bytes }),
                 (None, true) => effects.local_replies.push(LocalReplies { connection, replies }),
@@ -131,18 +131,18 @@ impl Replies {
         self.value_bytes = 0;
     }
 
-    /// Withholds the replies that must wait, and leaves in the buffers those that may go. Each
-    /// connection's replies keep their order.
+    /// Moves the replies that must wait for scripts' Pub/Sub messages out of the send buffers. Each connection's
+    /// replies keep their order.
     #[cold]
     fn withhold(&mut self, undelivered: Option<RangeInclusive<u64>>) {
         let (first, last) = undelivered.map_or((u64::MAX, 0), RangeInclusive::into_inner);
         let own = std::mem::take(&mut self.buffers);
         self.withheld.extend((!own.is_empty()).then_some((last, own)));
         while let Some((_, buffers)) = self.withheld.pop_front_if(|(last, _)| *last < first) {
-            for (origin, Buffer { frames, local }) in buffers {
+            for (origin, ReplyBuffer { frames, local_replies }) in buffers {
                 let buffer = self.buffer(origin);
                 buffer.frames.extend(frames);
-                buffer.local.extend(local);
+                buffer.local_replies.extend(local_replies);
             }
         }
     }

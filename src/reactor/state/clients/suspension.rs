@@ -7,12 +7,12 @@ use sunstar_raft as raft;
 use super::answers::entries::SuspendedEntry;
 use super::answers::rounds::PausedRead;
 use super::notices::BusyNotices;
-use super::reads::Round;
+use super::reads::Batch;
 use crate::messages::requests::Waiter;
 
 /// A core's scheduling state for long-running commands.
 #[derive(Default)]
-pub(crate) struct LongCalls {
+pub(crate) struct LongCommands {
     /// The number of the current event-loop turn.
     pub current_turn: u64,
     /// The one group that may currently continue a command that has already run for many time slices.
@@ -23,7 +23,6 @@ pub(crate) struct LongCalls {
     owner_count_cache: (u64, usize),
 }
 
-/// A replica's suspended work.
 #[derive(Default)]
 pub(crate) struct Suspension {
     /// The suspended entry or read. Set exactly while the machine is suspended.
@@ -36,7 +35,6 @@ pub(crate) struct Suspension {
 }
 
 impl Suspension {
-    /// The requests that await the suspended work.
     pub(super) fn waiters(&self) -> &[Waiter] {
         match self.work.as_deref() {
             Some(SuspendedWork::Entry { waiters, .. }) => waiters,
@@ -48,10 +46,10 @@ impl Suspension {
 
 pub(crate) enum SuspendedWork {
     Entry { entry: raft::Entry, waiters: Vec<Waiter>, continuation: SuspendedEntry },
-    Read { round: Round, time: WallTime, continuation: PausedRead },
+    Read { round: Batch, time: WallTime, continuation: PausedRead },
 }
 
-impl LongCalls {
+impl LongCommands {
     pub(crate) const fn begin_turn(&mut self) {
         self.current_turn += 1;
     }

@@ -24,14 +24,14 @@ const ROUTE_TTL: Micros = Micros::from_secs(5);
 #[derive(Default)]
 pub(crate) struct BlockedClients {
     routes: VecMap<GroupId, Routes>,
-    /// The other cores to which each open socket has sent writes. Any of them may have its waiters.
+    /// The other cores to which each open connection has sent writes, and which may hold its blocked commands.
     forwarded_to: BTreeMap<ConnectionId, BTreeSet<CoreId>>,
 }
 
 #[derive(Default)]
 struct Routes {
     by_token: BTreeMap<u64, Route>,
-    /// When old routes were last removed.
+    /// When the expired routes to blocked clients were last removed.
     swept_at: WallTime,
 }
 
@@ -69,12 +69,12 @@ impl BlockedClients {
         self.routes.get_mut(&group)?.by_token.remove(&token).map(|route| route.origin)
     }
 
-    pub(crate) fn note_relayed(&mut self, connection: ConnectionId, to: CoreId) {
+    pub(crate) fn record_forwarded(&mut self, connection: ConnectionId, to: CoreId) {
         self.forwarded_to.entry(connection).or_default().insert(to);
     }
 
-    /// The cores that must learn that `connection` is closed.
-    pub(crate) fn take_relayed(&mut self, connection: ConnectionId) -> BTreeSet<CoreId> {
+    /// Removes and returns the cores that got writes from `connection`, and so must be notified when it closes.
+    pub(crate) fn take_forwarded(&mut self, connection: ConnectionId) -> BTreeSet<CoreId> {
         self.forwarded_to.remove(&connection).unwrap_or_default()
     }
 
@@ -89,7 +89,7 @@ impl BlockedClients {
 
 /// Suspends the blocked commands named in a frame of [`SUSPEND_SESSION`].
 #[cold]
-pub(super) fn suspend(machine: &mut Machine, batch: &WriteBatch<'_>) {
+pub(super) fn suspend_blocked(machine: &mut Machine, batch: &WriteBatch<'_>) {
     for operation in batch.operations() {
         if let Some((slot, id)) = operation.slot().zip(waiter_id_of(operation.value)) {
             machine.suspend_waiter(slot, id);

@@ -2,7 +2,7 @@
 
 use sunstar_base::{AlignedBuf, Index, Term, Time};
 use sunstar_wire::allowance::{DataLimit, OnFull, encode_allowance};
-use sunstar_wire::peer::{Reserve, Verdict};
+use sunstar_wire::peer::{ReservationStatus, Reserve};
 
 use super::offers::MemoryOffers;
 
@@ -16,7 +16,7 @@ pub(crate) struct Reserver {
     /// this node is asked.
     pub config_index: Option<Index>,
     pub offers: MemoryOffers,
-    /// The last request, and when it was sent first and last.
+    /// The last memory request, and the times at which it was first and last sent.
     pub request: Reserve,
     pub opened_at: Time,
     pub asked_at: Time,
@@ -51,13 +51,13 @@ pub(crate) struct Reserver {
     pub release_threshold: u64,
 
     /// The state size at which a command ran out of memory, and when that record expires.
-    pub needed: Option<(u64, Time)>,
-    /// Whether the command that ran out of memory is known to need little or nothing beyond `needed`.
+    pub oom_size: Option<(u64, Time)>,
+    /// Whether the command that ran out of memory is known to need little or nothing beyond `oom_size`.
     pub is_needed_size_known: bool,
     /// Extra headroom for commands that grow the state far beyond their own size. Doubles whenever one runs out of memory.
-    pub extra: u64,
+    pub headroom: u64,
     /// The bytes reserved for incoming slots.
-    pub for_imports: u64,
+    pub import_bytes: u64,
     /// Whether more memory has become available for incoming slots since the last check.
     pub slot_capacity_grew: bool,
     /// Whether commands are held back until the members answer the memory request.
@@ -68,7 +68,7 @@ pub(crate) struct Reserver {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryRefusal {
     pub at: Time,
-    /// The bytes of this node's other states at the time of the refusal.
+    /// The bytes used by this node's other state machines when the memory request was rejected.
     pub other_states_bytes: u64,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct MaxmemoryHit {
     pub awaits_slot_moves: bool,
 }
 
-/// How long commands wait for slots to move, rather than being refused.
+/// The deadline until which commands that lack memory wait for a slot migration instead of being rejected.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotMoveWait {
     /// The map's epoch and the group's slots in transit when the wait was last renewed.
@@ -95,13 +95,13 @@ pub(crate) struct SlotMoveWait {
 impl Reserver {
     /// Returns the bytes by which the command that ran out of memory exceeds `size_limit`.
     pub(crate) fn shortfall(&self) -> u64 {
-        self.needed.map_or(0, |(least, _)| least.saturating_sub(self.size_limit))
+        self.oom_size.map_or(0, |(least, _)| least.saturating_sub(self.size_limit))
     }
 
     /// Whether to evict keys for the command that ran out of memory, given a state of `size` bytes. Eviction would be
     /// wasted if the command needed far more, or could never fit on some member.
     pub(crate) fn is_worth_evicting(&self, size: u64) -> bool {
-        let growth = self.needed.map_or(0, |(least, _)| least.saturating_sub(size));
+        let growth = self.oom_size.map_or(0, |(least, _)| least.saturating_sub(size));
         self.is_needed_size_known && self.offers.memory_limits().all(|(_, memory)| growth < memory)
     }
 
@@ -110,31 +110,31 @@ impl Reserver {
         self.size_limit - self.size_limit.saturating_sub(self.request.size) / 2
     }
 
-    /// Clears `needed` if it is satisfied or has expired. Returns whether it did.
+    /// Clears `oom_size` if it is satisfied or has expired. Returns whether it did.
     pub(crate) fn expire_needed_size(&mut self, now: Time, size: u64) -> bool {
-        // The need does not expire while commands are held back, because the retried command may be among them.
+        // A command's memory requirement does not expire while commands are held back, since its retry may be one of them.
         let is_old = |until| until <= now && !self.holds_commands;
-        self.needed.take_if(|&mut (least, until)| least <= size || is_old(until)).is_some()
+        self.oom_size.take_if(|&mut (least, until)| least <= size || is_old(until)).is_some()
     }
 
-    /// Forgets a refusal after keys were evicted: the size that the refused command had reached
-    /// says nothing of what it needs now.
+    /// Clears a member's out-of-memory answer after keys were evicted, because the state size recorded for the rejected
+    /// command is now outdated.
     pub(crate) fn forget_refusal(&mut self) {
         if self.refusal.take().is_some() {
-            self.needed = None;
+            self.oom_size = None;
             self.write_frame();
         }
     }
 
     /// Updates `size_limit` from the offers, and ends the request once all members have answered. `refusal` is recorded
     /// if one of them is out of memory.
-    pub(crate) fn maybe_finish(&mut self, refusal: MemoryRefusal) {
+    pub(crate) fn maybe_finish_request(&mut self, refusal: MemoryRefusal) {
         if self.is_waiting && self.offers.pending_members(self.request.number).next().is_none() {
             self.is_waiting = false;
-            self.is_partial = self.offers.smallest_offer(self.offered_size) < self.request.wanted;
+            self.is_partial = self.offers.smallest_offer(self.offered_size) < self.request.desired;
             let verdict = self.offers.limiting_verdict();
-            self.awaits_eviction = verdict == Some(Verdict::Evicting);
-            let is_refused = self.awaits_eviction || verdict == Some(Verdict::Exhausted);
+            self.awaits_eviction = verdict == Some(ReservationStatus::Evicting);
+            let is_refused = self.awaits_eviction || verdict == Some(ReservationStatus::Exhausted);
             self.refusal = (self.is_for_command && is_refused).then_some(refusal);
         }
         self.apply_offers();
@@ -144,7 +144,7 @@ impl Reserver {
         let offered = self.offers.smallest_offer(self.offered_size);
         self.slot_capacity_grew |= offered > self.offered_size;
         self.offered_size = offered;
-        self.size_limit = offered.saturating_sub(self.for_imports).min(self.wanted_size);
+        self.size_limit = offered.saturating_sub(self.import_bytes).min(self.wanted_size);
         self.write_frame();
     }
 
@@ -160,7 +160,7 @@ impl Reserver {
     }
 
     pub(crate) fn update_fast_path(&mut self) {
-        let is_calm = self.needed.is_none() && !self.lacks_memory() && !self.holds_commands;
+        let is_calm = self.oom_size.is_none() && !self.lacks_memory() && !self.holds_commands;
         self.fast_path_threshold = if is_calm { self.refill_threshold() } else { 0 };
     }
 

@@ -11,7 +11,7 @@
 
 use sunstar_base::{CoreId, Micros, Time};
 
-use crate::messages::memory::{Portion, Summary, UsageBytes};
+use crate::messages::memory::{CoreShare, CoreStats, UsageBytes};
 
 /// The minimum interval between memory redistributions. Without it a full node under load would do nothing else.
 const ROUND_PAUSE: Micros = Micros::from_millis(1);
@@ -20,8 +20,7 @@ const ROUND_PAUSE: Micros = Micros::from_millis(1);
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBalancer {
     /// The cores' reports while a round is in flight; empty between rounds.
-    reports: Vec<Option<Summary>>,
-    /// Whether a core has requested another redistribution round.
+    reports: Vec<Option<CoreStats>>,
     is_round_requested: bool,
     next_round_at: Time,
 }
@@ -46,7 +45,12 @@ impl MemoryBalancer {
     }
 
     /// Takes a core's report. Returns the reports of all cores once the last has arrived.
-    pub(crate) fn add(&mut self, now: Time, from: CoreId, tally: Summary) -> Option<Vec<Summary>> {
+    pub(crate) fn add(
+        &mut self,
+        now: Time,
+        from: CoreId,
+        tally: CoreStats,
+    ) -> Option<Vec<CoreStats>> {
         *self.reports.get_mut(usize::from(from.0))? = Some(tally);
         if self.reports.iter().any(Option::is_none) {
             return None;
@@ -56,24 +60,24 @@ impl MemoryBalancer {
     }
 }
 
-/// Divides the node's `memory` among its cores, and likewise `overdrawn`: the size that the states
-/// may reach through entries for which nothing was reserved.
-pub(crate) fn divide(tallies: &[Summary], memory: u64, overdrawn: u64) -> Vec<Portion> {
-    let add = |sum: UsageBytes, tally: &Summary| sum.combine(tally.usage, u64::saturating_add);
+/// Divides the node's `memory` among its cores. Also divides `overdrawn`, the higher limit that applies to entries
+/// without a memory reservation.
+pub(crate) fn divide(tallies: &[CoreStats], memory: u64, overdrawn: u64) -> Vec<CoreShare> {
+    let add = |sum: UsageBytes, tally: &CoreStats| sum.combine(tally.usage, u64::saturating_add);
     let total = tallies.iter().fold(UsageBytes::default(), add);
-    let mut portions: Vec<Portion> = tallies
+    let mut portions: Vec<CoreShare> = tallies
         .iter()
-        .map(|Summary { usage, .. }| Portion {
+        .map(|CoreStats { usage, .. }| CoreShare {
             bytes: usage.total,
-            state_bytes_max: usage.state,
-            other_cores: total.combine(*usage, u64::saturating_sub),
-            ..Portion::default()
+            state_bytes_max: usage.state_bytes,
+            other_cores_usage: total.combine(*usage, u64::saturating_sub),
+            ..CoreShare::default()
         })
         .collect();
     let (mut free, mut spare) =
-        (memory.saturating_sub(total.total), overdrawn.saturating_sub(total.state));
+        (memory.saturating_sub(total.total), overdrawn.saturating_sub(total.state_bytes));
     let (mut is_squeezed, mut is_outranked) = (false, false);
-    for (portion, Summary { demand: lack, .. }) in portions.iter_mut().zip(tallies) {
+    for (portion, CoreStats { demand: lack, .. }) in portions.iter_mut().zip(tallies) {
         portion.has_lower_priority = is_outranked;
         is_outranked |= lack.needed > 0;
         is_squeezed |= lack.needed > free;
@@ -83,7 +87,7 @@ pub(crate) fn divide(tallies: &[Summary], memory: u64, overdrawn: u64) -> Vec<Po
             portion.state_bytes_max += take_up_to(&mut spare, lack.stalled_bytes);
         }
     }
-    for (portion, Summary { demand: lack, .. }) in portions.iter_mut().zip(tallies) {
+    for (portion, CoreStats { demand: lack, .. }) in portions.iter_mut().zip(tallies) {
         portion.bytes += take_up_to(&mut free, lack.wanted_bytes);
     }
     for (portion, left) in portions.iter_mut().zip((1..=tallies.len() as u64).rev()) {
@@ -99,25 +103,24 @@ pub(crate) fn divide(tallies: &[Summary], memory: u64, overdrawn: u64) -> Vec<Po
     portions
 }
 
-/// Divides `memory` for the status, so that each core looks about as full as the node.
-fn set_displayed_shares(portions: &mut [Portion], tallies: &[Summary], memory: u64) {
+/// Computes each core's share of `memory` for status reports, so that each core looks about as full as the node.
+fn set_displayed_shares(portions: &mut [CoreShare], tallies: &[CoreStats], memory: u64) {
     /// For the display, 1/N of the node's memory counts as evenly used, so that an empty core has a share too.
-    const BASE_DIVISOR: u64 = 16;
-    let state: u64 = tallies.iter().map(|tally| tally.usage.state).sum();
+    const EVEN_DIVISOR: u64 = 16;
+    let state: u64 = tallies.iter().map(|tally| tally.usage.state_bytes).sum();
     let even =
-        if state > memory { 0 } else { (memory / BASE_DIVISOR / tallies.len() as u64).max(1) };
+        if state > memory { 0 } else { (memory / EVEN_DIVISOR / tallies.len() as u64).max(1) };
     let (mut left, mut weights) =
         (memory.checked_sub(state).unwrap_or(memory), state + even * tallies.len() as u64);
-    for (portion, Summary { usage, .. }) in portions.iter_mut().zip(tallies) {
-        let weight = usage.state + even;
+    for (portion, CoreStats { usage, .. }) in portions.iter_mut().zip(tallies) {
+        let weight = usage.state_bytes + even;
         let part = u128::from(left) * u128::from(weight) / u128::from(weights.max(1));
         let part = take_up_to(&mut left, u64::try_from(part).expect("a part of what is left"));
         weights -= weight;
-        portion.displayed_bytes = if state > memory { part } else { usage.state + part };
+        portion.displayed_bytes = if state > memory { part } else { usage.state_bytes + part };
     }
 }
 
-/// Takes up to `bytes` out of `from`, and returns how many it took.
 fn take_up_to(from: &mut u64, bytes: u64) -> u64 {
     let taken = bytes.min(*from);
     *from -= taken;
@@ -129,12 +132,12 @@ mod tests {
     use super::*;
     use crate::messages::memory::MemoryDemand;
 
-    fn report(total: u64, needed: u64, wanted_bytes: u64) -> Summary {
-        let usage = UsageBytes { state: total, total, ..UsageBytes::default() };
-        Summary { usage, demand: MemoryDemand { needed, wanted_bytes, stalled_bytes: 0 } }
+    fn report(total: u64, needed: u64, wanted_bytes: u64) -> CoreStats {
+        let usage = UsageBytes { state_bytes: total, total, ..UsageBytes::default() };
+        CoreStats { usage, demand: MemoryDemand { needed, wanted_bytes, stalled_bytes: 0 } }
     }
 
-    fn shares(tallies: &[Summary]) -> (Vec<u64>, bool) {
+    fn shares(tallies: &[CoreStats]) -> (Vec<u64>, bool) {
         let portions = divide(tallies, 1_000, 1_250);
         (portions.iter().map(|it| it.bytes).collect(), portions[0].is_contended)
     }
@@ -160,7 +163,7 @@ mod tests {
         for _ in 0..1_000 {
             let cores = random.usize(1..10);
             let mut any = || report(random.u64(..100), random.u64(..300), random.u64(..300));
-            let tallies: Vec<Summary> = (0..cores).map(|_| any()).collect();
+            let tallies: Vec<CoreStats> = (0..cores).map(|_| any()).collect();
             let portions = divide(&tallies, 1_000, 1_250);
             assert_eq!(portions.iter().map(|it| it.bytes).sum::<u64>(), 1_000);
             assert_eq!(portions.iter().map(|it| it.displayed_bytes).sum::<u64>(), 1_000);

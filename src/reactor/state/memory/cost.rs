@@ -8,21 +8,17 @@ pub(crate) const IDLE_TIMEOUT: Micros = Micros::from_secs(2);
 /// The purpose for which a copy-on-write image of a group is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ImageUse {
-    /// A snapshot on its way to the disk.
     Disk,
-    /// A snapshot on its way to a member.
     Member(NodeId),
-    /// A slot on its way to another group.
     Move(Slot),
     /// The backup with this ID.
     Backup(u64),
 }
 
-/// The memory cost of one copy-on-write image.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cost {
     pub group: GroupId,
-    pub holder: ImageUse,
+    pub used_for: ImageUse,
     /// The bytes that only the image holds now, and the most that it may come to hold.
     pub bytes: u64,
     pub bytes_max: u64,

@@ -14,10 +14,10 @@ pub(crate) struct ApplyGate {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryStall {
-    /// The size that the next entries may give the state.
+    /// The size in bytes to which the stalled entries may grow the state machine.
     pub bytes_max: u64,
-    /// When to next review the stall, to declare it and try to resolve it.
-    pub review_at: Time,
+    /// When to next check this memory stall, in order to report it and try to resolve it.
+    pub next_check_at: Time,
     /// Whether the stall has lasted an election timeout. A shorter one is only a wait for memory from other cores.
     pub has_timed_out: bool,
     /// Whether the memory shortage has been reported to the operator.
@@ -29,12 +29,12 @@ pub(crate) struct MemoryStall {
 #[inline]
 pub(crate) fn apply_size_limit(machine: &mut Machine, payload: &[u8]) {
     let named = GrowthLimitView::from_entry(payload);
-    let (bytes_max, excess) = named.map_or((0, OnFull::Defer), |it| (it.bytes_max, it.excess));
+    let (bytes_max, excess) = named.map_or((0, OnFull::Defer), |it| (it.bytes_max, it.on_full));
     machine.set_limit(SizeLimit { bytes_max, is_hard: excess == OnFull::Reject });
     if excess == OnFull::DeferWithLocks {
         machine.renew_pipeline_locks();
     }
-    if let Some(bound) = named.and_then(|it| it.data) {
+    if let Some(bound) = named.and_then(|it| it.maxmemory) {
         let evictable_keys = match (bound.counts_persistent, bound.counts_expiring) {
             (true, true) => Evictable::None,
             (true, false) => Evictable::Expiring,

@@ -31,7 +31,7 @@ pub(crate) struct CoreMemory {
     pub waiting_groups: Vec<GroupId>,
     /// The groups whose next entry cannot be applied until memory is free.
     pub stalled_groups: VecSet<GroupId>,
-    /// The timers for reviewing each group's memory state. Firing early is harmless.
+    /// The timers for rechecking each group's memory requests and stalls. Firing early is harmless.
     pub timers: BTreeSet<(Time, GroupId)>,
     /// The earliest time at which unused reservations are reclaimed again.
     pub reclaim_at: Time,
@@ -58,20 +58,18 @@ impl CoreMemory {
         }
     }
 
-    /// Returns when memory management next has work to do.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let alarm = self.timers.first().map(|&(at, _)| at);
         alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.deadline()).min()
     }
 
-    /// Counts another replica in the core's tables.
     pub(crate) const fn add_replica(&mut self) {
         self.replica_count += 1;
     }
 
     /// Returns the approximate number of replicas on the node.
     pub(crate) fn node_replicas(&self) -> u64 {
-        (self.replica_count + self.share.other_cores().replica_count).max(1)
+        (self.replica_count + self.share.other_cores_usage().replica_count).max(1)
     }
 }
 
@@ -82,9 +80,9 @@ pub(crate) struct ReplicaMemory {
     pub reservations: Reservations,
     /// The replica's memory request to the members, if it proposes commands or imports slots.
     pub reserver: Option<Box<Reserver>>,
-    pub gate: ApplyGate,
+    pub apply_gate: ApplyGate,
     pub eviction: GroupEviction,
-    /// The largest size of the state since it last got a snapshot for having shrunk.
+    /// The state machine's peak size in bytes since the last snapshot that its shrinking triggered.
     pub peak_bytes: u64,
     /// Whether the recovered log's entries carry memory limits, even if the state has not reached that version yet.
     pub expects_size_limits: bool,
@@ -98,8 +96,8 @@ impl ReplicaMemory {
         self.reservations.bytes()
     }
 
-    /// Schedules a review of this replica's memory no later than `at`. `group` is the replica's.
-    pub(crate) fn schedule_review(&mut self, memory: &mut CoreMemory, group: GroupId, at: Time) {
+    /// Sets the timer that rechecks this replica's memory needs to `at` or earlier. `group` is the replica's group.
+    pub(crate) fn schedule_check(&mut self, memory: &mut CoreMemory, group: GroupId, at: Time) {
         if self.timer.is_none_or(|alarm| at < alarm) {
             if let Some(later) = self.timer.replace(at) {
                 memory.timers.remove(&(later, group));
@@ -123,11 +121,11 @@ pub(crate) struct MemoryUsage {
     /// The bytes that are reserved beyond `state`.
     pub reserved: u64,
     /// Log entries in memory, applied or not.
-    pub entries: u64,
+    pub entry_bytes: u64,
     /// The bytes of client frames and control commands that are not yet in an entry.
-    pub commands: u64,
+    pub command_bytes: u64,
     /// Frames of reads that are not yet answered.
-    pub reads: u64,
+    pub read_bytes: u64,
     /// The bytes of a snapshot being received, or of the state restored from it.
     pub incoming: u64,
 }
@@ -141,9 +139,9 @@ impl MemoryUsage {
         replace(&mut self.evictable, before.evictable, after.evictable);
         replace(&mut self.pending_removal, before.pending_removal, after.pending_removal);
         replace(&mut self.reserved, before.reserved, after.reserved);
-        replace(&mut self.entries, before.entries, after.entries);
-        replace(&mut self.commands, before.commands, after.commands);
-        replace(&mut self.reads, before.reads, after.reads);
+        replace(&mut self.entry_bytes, before.entry_bytes, after.entry_bytes);
+        replace(&mut self.command_bytes, before.command_bytes, after.command_bytes);
+        replace(&mut self.read_bytes, before.read_bytes, after.read_bytes);
         replace(&mut self.incoming, before.incoming, after.incoming);
     }
 }

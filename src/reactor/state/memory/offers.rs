@@ -1,19 +1,18 @@
 //! The members' answers to a proposer that asks them to reserve memory.
 
 use sunstar_base::{Micros, NodeId, Time};
-use sunstar_wire::peer::{MemoryOffer, Verdict};
+use sunstar_wire::peer::{MemoryOffer, ReservationStatus};
 
-/// A member that has never answered is waited for an election timeout divided by this, and any
-/// other for a whole one. Such a member is mostly the previous leader, whose silence has already
-/// cost clients an election.
+/// The divisor N: a member that has never answered times out after 1/N of an election timeout instead of a whole one.
+/// It is usually the previous leader, whose failure has already cost clients an election.
 const FIRST_TIMEOUT_DIVISOR: u64 = 4;
 
 /// Each member's latest answer to the proposer's memory requests.
 #[derive(Debug, Default)]
-pub(crate) struct MemoryOffers(Vec<Member>);
+pub(crate) struct MemoryOffers(Vec<MemberOffer>);
 
 #[derive(Debug)]
-struct Member {
+struct MemberOffer {
     node: NodeId,
     /// The member's last offer, capped by later requests. `None` before its first answer, and after it has timed out.
     offer: Option<MemoryOffer>,
@@ -29,7 +28,7 @@ impl MemoryOffers {
         let mut before = std::mem::take(&mut self.0);
         for node in nodes {
             let known = before.iter().position(|member| member.node == node);
-            self.0.push(known.map_or_else(|| Member::new(node), |at| before.swap_remove(at)));
+            self.0.push(known.map_or_else(|| MemberOffer::new(node), |at| before.swap_remove(at)));
         }
     }
 
@@ -41,7 +40,9 @@ impl MemoryOffers {
     /// Returns whether it is a member.
     pub(crate) fn forget(&mut self, node: NodeId, is_up: bool) -> bool {
         let member = self.0.iter_mut().find(|member| member.node == node);
-        member.map(|member| *member = Member { is_excluded: !is_up, ..Member::new(node) }).is_some()
+        member
+            .map(|member| *member = MemberOffer { is_excluded: !is_up, ..MemberOffer::new(node) })
+            .is_some()
     }
 
     /// Records a new memory request to all members, and caps their earlier offers at `ceiling` bytes.
@@ -98,10 +99,12 @@ impl MemoryOffers {
         offered.min().unwrap_or(standing)
     }
 
-    /// The verdict of the member that offers least; of several, the least favourable.
-    pub(super) fn limiting_verdict(&self) -> Option<Verdict> {
+    /// Returns the answer of the member that offers the least memory. Ties go to the least favourable answer.
+    pub(super) fn limiting_verdict(&self) -> Option<ReservationStatus> {
         let offers = self.0.iter().filter_map(|member| member.offer);
-        let hope = |verdict| (verdict != Verdict::Exhausted, verdict != Verdict::Evicting);
+        let hope = |verdict| {
+            (verdict != ReservationStatus::Exhausted, verdict != ReservationStatus::Evicting)
+        };
         offers.min_by_key(|offer| (offer.bytes, hope(offer.verdict))).map(|offer| offer.verdict)
     }
 
@@ -110,17 +113,17 @@ impl MemoryOffers {
         self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory)))
     }
 
-    fn active_members(&self) -> impl Iterator<Item = &Member> {
+    fn active_members(&self) -> impl Iterator<Item = &MemberOffer> {
         self.0.iter().filter(|member| !member.is_excluded)
     }
 }
 
-impl Member {
+impl MemberOffer {
     const fn new(node: NodeId) -> Self {
         Self { node, offer: None, silent_since: None, is_excluded: false }
     }
 
     fn has_answered(&self, number: u64) -> bool {
-        self.offer.is_some_and(|it| it.number == number && it.verdict != Verdict::Pending)
+        self.offer.is_some_and(|it| it.number == number && it.verdict != ReservationStatus::Pending)
     }
 }

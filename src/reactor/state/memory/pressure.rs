@@ -14,46 +14,46 @@ pub(crate) struct MemoryPressure {
     pub maxmemory: Option<u64>,
     /// Whether the eviction settings have changed and are not yet applied to the replicas.
     pub settings_changed: bool,
-    /// When eviction next has something to do.
-    pub review_at: Option<Time>,
-    /// Whether core 0 has requested an eviction survey that this core has not started.
-    pub survey_requested: bool,
-    /// This core's part of the current eviction survey.
-    pub survey: Option<Survey>,
+    /// When to next check whether keys must be evicted.
+    pub eviction_check_at: Option<Time>,
+    /// Whether core 0 has asked this core to poll its groups for eviction candidates, and the poll has not started.
+    pub eviction_poll_requested: bool,
+    /// This core's running poll of its groups' leaders for data sizes and eviction candidates.
+    pub poll: Option<EvictionPoll>,
     /// The eviction quotas from core 0 that are not yet forwarded to the groups' leaders.
     pub quotas: Vec<Quota>,
-    /// The node's evictable bytes that commands were using at the last eviction survey, and when that value expires.
+    /// The node's evictable bytes that commands were using at the last eviction poll, and when that value expires.
     pub in_use_bytes: (u64, Time),
-    /// The keys that the core had evicted at the last review, and when that number last rose.
+    /// The core's count of evicted keys at the last eviction check, and when that count last rose.
     pub evicted_keys: (u64, Option<Time>),
-    /// The eviction survey across all cores. Used on core 0 only.
-    pub node_survey: NodeSurvey,
+    /// The state of polling all cores for data sizes and eviction candidates. Used on core 0 only.
+    pub node_eviction_poll: NodeEvictionPoll,
 }
 
 /// One core's query to its groups' leaders for their data sizes and eviction candidates.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct EvictionPoll {
     pub number: u64,
-    /// When the core stops waiting for answers.
+    /// When the core stops waiting for the leaders' eviction reports.
     pub deadline: Time,
     /// The groups whose leaders have not answered.
     pub pending: Vec<GroupId>,
     pub reports: Vec<Report>,
 }
 
-/// Core 0's state of the node-wide eviction survey. Only one runs at a time.
+/// Core 0's state of the node-wide poll for eviction candidates. Only one poll runs at a time.
 #[derive(Debug, Default)]
-pub(crate) struct NodeSurvey {
-    /// The largest memory shortfall for which the next survey must evict keys.
+pub(crate) struct NodeEvictionPoll {
+    /// The largest memory shortfall for which the next eviction poll must evict keys.
     pub shortfall: Option<Shortfall>,
-    /// The memory shortfall for which the current survey must evict keys.
+    /// The memory shortfall for which the current eviction poll must evict keys.
     pub current_shortfall: Option<Shortfall>,
-    /// How many cores have yet to report; 0 between surveys.
+    /// The number of cores that have yet to send their eviction reports; 0 between polls.
     pub pending_cores: u16,
-    /// The reports that have arrived, by core.
+    /// The groups' eviction reports received so far, by core.
     pub reports: Vec<(CoreId, Vec<Report>)>,
-    /// The earliest time of the next survey.
-    pub next_at: Time,
+    /// The earliest time of the next poll for eviction candidates.
+    pub next_poll_at: Time,
 }
 
 impl MemoryPressure {
@@ -64,21 +64,19 @@ impl MemoryPressure {
     }
 
     #[inline]
-    pub(crate) fn evictable(&self) -> Evictable {
+    pub(crate) fn evictable_keys(&self) -> Evictable {
         Evictable::from_policy(self.eviction_config.map(|rule| rule.policy))
     }
 
-    /// Schedules a review of eviction no later than `at`.
-    pub(crate) fn schedule_review(&mut self, at: Time) {
-        self.review_at = Some(self.review_at.map_or(at, |earlier| earlier.min(at)));
+    pub(crate) fn schedule_eviction_check(&mut self, at: Time) {
+        self.eviction_check_at = Some(self.eviction_check_at.map_or(at, |earlier| earlier.min(at)));
     }
 
     pub(super) const fn deadline(&self) -> Option<Time> {
-        self.review_at
+        self.eviction_check_at
     }
 }
 
-/// A leader's state of eviction in its group.
 #[derive(Debug, Default)]
 pub(crate) struct GroupEviction {
     /// The eviction that members have requested and that is not yet proposed.

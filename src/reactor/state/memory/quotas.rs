@@ -14,29 +14,30 @@ const EVICTION_STEP_DIVISOR: u64 = 4;
 pub(crate) struct EvictionLimits {
     /// The most bytes of data that the node may hold.
     pub limit: u64,
-    /// The bytes that are to be free once a command has its memory.
-    pub margin: u64,
+    /// The bytes that must remain free after a waiting command has received its memory.
+    pub headroom: u64,
     /// `maxmemory-samples`: victims come from the coldest `1 / samples` of the keys, as in Redis.
     pub samples: u64,
 }
 
 /// Computes each group's eviction quota, to move the node towards its limit and cover a command's `shortfall`.
-pub(crate) fn quotas(
+pub(crate) fn compute(
     reports: &[&Report],
     limits: EvictionLimits,
     shortfall: Option<Shortfall>,
 ) -> Vec<Quota> {
     let sum = |of: fn(&Report) -> u64| reports.iter().map(|it| of(it)).fold(0, u64::saturating_add);
-    let (data, evictable) = (sum(|it| it.data), sum(|it| it.evictable));
-    let excess = data.saturating_sub(sum(|it| it.uncertain)).saturating_sub(limits.limit);
+    let (data, evictable) = (sum(|it| it.size), sum(|it| it.evictable));
+    let excess = data.saturating_sub(sum(|it| it.unconfirmed)).saturating_sub(limits.limit);
     let freeable = evictable.saturating_sub(sum(|it| it.in_use));
-    let lack = shortfall.map_or(0, |it| it.bytes.saturating_sub(it.data.saturating_sub(data)));
+    let lack =
+        shortfall.map_or(0, |it| it.bytes.saturating_sub(it.node_data_bytes.saturating_sub(data)));
     // Evict nothing for a command that would not fit even after evicting all freeable keys.
-    let for_command = if (1..=freeable).contains(&lack) { lack + limits.margin } else { 0 };
+    let for_command = if (1..=freeable).contains(&lack) { lack + limits.headroom } else { 0 };
 
     let mut keys = Vec::new();
     for (at, report) in reports.iter().enumerate() {
-        keys.extend(report.ranks.iter().map(|&(rank, bytes)| (rank, at, bytes)));
+        keys.extend(report.sample.iter().map(|&(rank, bytes)| (rank, at, bytes)));
     }
     keys.sort_unstable_by_key(|&(rank, at, _)| (Reverse(rank), reports[at].group));
     let mut left = excess.max(for_command).min(evictable.div_ceil(EVICTION_STEP_DIVISOR));
@@ -59,7 +60,7 @@ pub(crate) fn quotas(
     let quota = |(report, bytes): (&&Report, u64)| Quota {
         group: report.group,
         bytes,
-        floor: report.data.saturating_sub(bytes),
+        size_min: report.size.saturating_sub(bytes),
         rank_min,
     };
     shares.map(quota).collect()
@@ -73,49 +74,53 @@ mod tests {
 
     /// A group whose keys have these levels of coldness, and 100 bytes each.
     fn report(group: u32, levels: &[u64]) -> Report {
-        let ranks = levels.iter().map(|level| (level * RANK_MIN, 100)).collect();
-        let data = 100 * levels.len() as u64;
-        Report { group: GroupId(group), data, evictable: data, ranks, ..Report::default() }
+        let sample = levels.iter().map(|level| (level * RANK_MIN, 100)).collect();
+        let size = 100 * levels.len() as u64;
+        Report { group: GroupId(group), size, evictable: size, sample, ..Report::default() }
     }
 
-    fn shares(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
-        let (reports, limits) =
-            (reports.iter().collect::<Vec<_>>(), EvictionLimits { limit, margin: 10, samples: 5 });
-        quotas(&reports, limits, shortfall).iter().map(|it| (it.group.0, it.bytes)).collect()
+    fn amounts(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
+        let (reports, limits) = (
+            reports.iter().collect::<Vec<_>>(),
+            EvictionLimits { limit, headroom: 10, samples: 5 },
+        );
+        compute(&reports, limits, shortfall).iter().map(|it| (it.group.0, it.bytes)).collect()
     }
 
     #[test]
     fn the_coldest_keys_go_whichever_group_has_them() {
         let reports = [report(1, &[2; 10]), report(2, &[9, 7, 2]), report(3, &[8, 2, 2])];
-        assert_eq!(shares(&reports, 1_600, None), []);
-        assert_eq!(shares(&reports, 1_599, None), [(2, 1)]);
-        assert_eq!(shares(&reports, 1_350, None), [(2, 150), (3, 100)]);
+        assert_eq!(amounts(&reports, 1_600, None), []);
+        assert_eq!(amounts(&reports, 1_599, None), [(2, 1)]);
+        assert_eq!(amounts(&reports, 1_350, None), [(2, 150), (3, 100)]);
     }
 
     #[test]
     fn a_small_excess_takes_one_of_several_equal_keys() {
         let reports = [report(1, &[5]), report(2, &[5]), report(3, &[5])];
-        assert_eq!(shares(&reports, 290, None), [(1, 10)]);
+        assert_eq!(amounts(&reports, 290, None), [(1, 10)]);
     }
 
     #[test]
     fn data_that_may_be_counted_twice_causes_no_eviction() {
-        let reports = [Report { uncertain: 100, ..report(1, &[5]) }, report(2, &[5])];
-        assert_eq!(shares(&reports, 150, None), []);
+        let reports = [Report { unconfirmed: 100, ..report(1, &[5]) }, report(2, &[5])];
+        assert_eq!(amounts(&reports, 150, None), []);
     }
 
     #[test]
     fn keys_in_use_go_last_for_the_limit_and_never_for_a_command() {
-        assert_eq!(shares(&[report(1, &[0; 19]), report(2, &[2])], 1_700, None), [(2, 100)]);
-        assert_eq!(shares(&[report(1, &[0; 19])], 1_700, None), [(1, 200)]);
-        let shortfall = Some(Shortfall { bytes: 50, data: 1_900 });
-        assert_eq!(shares(&[report(1, &[0; 19])], 2_000, shortfall), []);
+        assert_eq!(amounts(&[report(1, &[0; 19]), report(2, &[2])], 1_700, None), [(2, 100)]);
+        assert_eq!(amounts(&[report(1, &[0; 19])], 1_700, None), [(1, 200)]);
+        let shortfall = Some(Shortfall { bytes: 50, node_data_bytes: 1_900 });
+        assert_eq!(amounts(&[report(1, &[0; 19])], 2_000, shortfall), []);
     }
 
     #[test]
     fn a_shortfall_evicts_only_if_still_open_and_coverable() {
         let reports = [Report { in_use: 600, ..report(1, &[5, 5, 0, 0, 0, 0, 0, 0]) }];
-        let made = |bytes, data| shares(&reports, 1_000, Some(Shortfall { bytes, data }));
+        let made = |bytes, node_data_bytes| {
+            amounts(&reports, 1_000, Some(Shortfall { bytes, node_data_bytes }))
+        };
         assert_eq!(made(150, 800), [(1, 160)]);
         assert_eq!(made(150, 950), [], "so much was evicted meanwhile");
         assert_eq!(made(201, 800), []);

@@ -1,7 +1,7 @@
 //! The memory that a replica has reserved, and for which proposer (`memory::reservations`).
 
 use sunstar_base::{Index, NodeId, Term, Time};
-use sunstar_wire::peer::{Reserve, Verdict};
+use sunstar_wire::peer::{ReservationStatus, Reserve};
 
 /// The sizes that a replica has reserved for its state.
 #[derive(Debug, Default)]
@@ -17,18 +17,18 @@ pub(crate) struct Reservations {
 #[derive(Debug)]
 pub(crate) struct Reservation {
     pub node: NodeId,
-    /// The term in which the proposer asked.
+    /// The term in which the proposing node requested this reservation.
     pub term: Term,
     pub request: Reserve,
-    /// The size that is reserved.
+    /// The state machine size, in bytes, for which memory is reserved.
     pub bytes: u64,
-    /// The last answer to the proposer; `None` while its request is unanswered.
-    pub verdict: Option<Verdict>,
+    /// The last answer to the proposing node's memory request; `None` while that request is unanswered.
+    pub last_answer: Option<ReservationStatus>,
     /// The round of memory redistribution among cores that the answer waits for, if any.
     pub round: Option<u64>,
-    /// The deadline for other groups to release memory, and when that deadline is discarded. The deadline outlives the
-    /// request, so that later requests do not wait for the same memory again.
-    pub wait: Option<(Time, Time)>,
+    /// The deadline for other groups to release memory, and its own expiry time. The deadline outlives the request, so
+    /// that later requests do not wait for the same memory again.
+    pub reclaim_wait: Option<(Time, Time)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,13 +72,12 @@ impl Reservations {
 }
 
 impl Reservation {
-    /// Whether all entries of the leader that asked are applied. `applied`: the term of the last
-    /// applied entry.
+    /// Whether all entries of the leader that made this reservation are applied, given the last `applied` term.
     pub(crate) fn has_expired(&self, applied: Term) -> bool {
         self.request.fence.is_some() && self.term < applied
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.verdict.is_none_or(|verdict| verdict == Verdict::Pending)
+        self.last_answer.is_none_or(|verdict| verdict == ReservationStatus::Pending)
     }
 }

@@ -5,7 +5,9 @@ use sunstar_base::{CoreId, Time};
 use super::bank::MemoryBalancer;
 use crate::config::ReactorConfig;
 use crate::effects::{CoreMessage, CoreSend};
-use crate::messages::memory::{Body, MemoryDemand, MemoryMessage, Portion, Summary, UsageBytes};
+use crate::messages::memory::{
+    Body, CoreShare, CoreStats, MemoryDemand, MemoryMessage, UsageBytes,
+};
 
 /// The core that divides the node's memory.
 pub(crate) const BALANCER_CORE: CoreId = CoreId(0);
@@ -13,10 +15,10 @@ pub(crate) const BALANCER_CORE: CoreId = CoreId(0);
 /// A core's share of the node's memory, and its view of the other cores' usage.
 #[derive(Debug)]
 pub(crate) struct MemoryShare {
-    /// The memory assigned to the core by the last redistribution, less what it has released for a running one.
-    pub portion: Portion,
-    /// The core's last report.
-    pub last_report: Summary,
+    /// The memory assigned to the core by the last redistribution, minus any released for the one in progress.
+    pub allotment: CoreShare,
+    /// The core's last memory usage report to core 0.
+    pub last_report: CoreStats,
     /// Whether the core must report its usage at the end of the event-loop turn, after waiting groups have been served.
     pub report_requested: bool,
     /// The memory that the core's replicas lack.
@@ -32,7 +34,7 @@ pub(crate) struct MemoryShare {
     /// free.
     pub refused_bytes: Option<u64>,
     pub balancer: MemoryBalancer,
-    sends: Vec<CoreSend>,
+    outgoing_messages: Vec<CoreSend>,
 }
 
 impl MemoryShare {
@@ -42,11 +44,11 @@ impl MemoryShare {
             balancer.request_round();
         }
         Self {
-            portion: Portion {
+            allotment: CoreShare {
                 displayed_bytes: config.memory_max / u64::from(config.smp),
-                ..Portion::default()
+                ..CoreShare::default()
             },
-            last_report: Summary::default(),
+            last_report: CoreStats::default(),
             report_requested: false,
             demand: MemoryDemand::default(),
             reports_sent: 0,
@@ -55,7 +57,7 @@ impl MemoryShare {
             has_new_memory: false,
             refused_bytes: None,
             balancer,
-            sends: Vec::new(),
+            outgoing_messages: Vec::new(),
         }
     }
 
@@ -64,29 +66,27 @@ impl MemoryShare {
     }
 
     /// Returns the other cores' memory usage at the last redistribution.
-    pub(crate) const fn other_cores(&self) -> UsageBytes {
-        self.portion.other_cores
+    pub(crate) const fn other_cores_usage(&self) -> UsageBytes {
+        self.allotment.other_cores_usage
     }
 
     /// Whether the waiting groups of another core are served before this core's.
     pub(crate) const fn has_lower_priority(&self) -> bool {
-        self.portion.has_lower_priority
+        self.allotment.has_lower_priority
     }
 
-    /// Whether the redistribution round with this number has completed.
     pub(crate) const fn has_completed(&self, round: u64) -> bool {
         self.completed_rounds >= round
     }
 
-    /// Moves the messages for other cores to `sends`.
     pub(crate) fn drain_into(&mut self, sends: &mut Vec<CoreSend>) {
-        if !self.sends.is_empty() {
-            sends.append(&mut self.sends);
+        if !self.outgoing_messages.is_empty() {
+            sends.append(&mut self.outgoing_messages);
         }
     }
 
     pub(crate) fn send(&mut self, to: CoreId, body: Body) {
         let message = CoreMessage::MemoryControl(Box::new(MemoryMessage(body)));
-        self.sends.push(CoreSend { to, message });
+        self.outgoing_messages.push(CoreSend { to, message });
     }
 }

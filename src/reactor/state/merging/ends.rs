@@ -21,13 +21,13 @@ pub(crate) struct LaneSender {
     /// The timestamp that other lanes have reached, and that this lane's leader is to write up to.
     pub target_timestamp: WallTime,
     pub clock: HybridClock,
-    /// Read rounds that are yet to begin.
+    /// The read-index rounds requested from this lane that have not started yet.
     pub pending_reads: Vec<u64>,
     /// Read rounds that have ended, each with its read index or `None` if it failed, until the state machine is told.
     pub finished_reads: Vec<(u64, Option<Index>)>,
     /// The lane's role and progress as last reported to the state machine's replica.
     pub last_report: Option<LaneReport>,
-    /// When the state machine was asked for a snapshot.
+    /// When this lane asked its group's state machine to take a snapshot.
     pub snapshot_requested_at: Option<Time>,
     /// Whether the state machine has reported that it applies too slowly for the lane to accept more commands.
     pub is_saturated: bool,
@@ -36,12 +36,12 @@ pub(crate) struct LaneSender {
 /// The entries that the group's state machine has requested from this lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subscription {
-    /// The state machine has requested nothing yet, or entries that are gone. All entries are kept in memory.
+    /// The state machine has requested no entries yet, or only compacted ones. The lane keeps all entries in memory.
     Unknown,
     /// No entries are wanted, because the group's state machine is not on this node.
-    Nothing,
-    /// The entries from `next` on, in response to `request`.
-    Entries { request: u64, next: Index },
+    NoEntries,
+    /// The entries from `next_index` on, in response to `request`.
+    Entries { request: u64, next_index: Index },
 }
 
 impl LaneSender {
@@ -69,15 +69,15 @@ impl LaneSender {
     pub(super) fn evictable_upto(&self, applied: Index) -> Index {
         match self.subscription {
             Subscription::Unknown => Index::ZERO,
-            Subscription::Nothing => applied,
-            Subscription::Entries { next, .. } => next.previous(),
+            Subscription::NoEntries => applied,
+            Subscription::Entries { next_index, .. } => next_index.previous(),
         }
     }
 }
 
 /// The state machine's end of the link to one secondary lane: the lane's last report, and the requests sent to it.
 #[derive(Debug, Default)]
-pub(crate) struct Reader {
+pub(crate) struct LaneReader {
     pub report: LaneReport,
     pub entry_request: EntryRequest,
     /// The entry up to which the lane was told that the state machine is durable.
@@ -95,11 +95,11 @@ pub(crate) struct Reader {
 /// Which of a lane's entries the state machine has asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum EntryRequest {
-    /// The state machine has not asked yet, or was replaced since.
+    /// The state machine has requested no entries from this lane since it was created or replaced.
     #[default]
     Unsent,
     /// No entries are requested, because this node has no state machine for the group.
-    Nothing,
+    NoEntries,
     /// The entries that follow the merged ones were requested, with this request ID.
     Entries(u64),
     /// The lane lacks the entry that is to be merged next. Its log begins at this index.
@@ -107,9 +107,9 @@ pub(crate) enum EntryRequest {
 }
 
 /// The receiving ends of all secondary lanes of one group.
-pub(crate) type Readers = VecMap<GroupId, Reader>;
+pub(crate) type Readers = VecMap<GroupId, LaneReader>;
 
-impl Reader {
+impl LaneReader {
     /// Removes and returns the requests that await the entry at `index`, which has just been merged.
     pub(crate) fn take_waiters(&mut self, index: Index) -> Vec<Waiter> {
         let found = self.waiters.pop_front_if(|(first, _)| *first == index);
@@ -131,5 +131,5 @@ impl Reader {
     }
 }
 
-/// How far ahead of this node's clock another lane's timestamps are followed. Affects latency, not safety.
+/// The furthest ahead of the local clock that a lane advances to match other lanes. Affects latency, not safety.
 pub(super) const CLOCK_AHEAD_MAX: Micros = Micros::from_millis(500);

@@ -12,27 +12,27 @@ use sunstar_raft::{self as raft, Configuration, EntryKind, SnapshotMeta};
 use sunstar_wire::frame::{FrameKind, scan_trusted};
 use sunstar_wire::movement::{Order, parse_order};
 
-use self::ends::{CLOCK_AHEAD_MAX, LaneSender, Reader, Readers};
+use self::ends::{CLOCK_AHEAD_MAX, LaneReader, LaneSender, Readers};
 use crate::convert::map::first_configuration;
 use crate::messages::lanes::{LaneStatus, ToLane};
 
 /// The maximum bytes of committed commands that may wait to be merged while another lane is stalled.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
-const CONFIG: MergeConfig =
+const MERGE_CONFIG: MergeConfig =
     MergeConfig { clock_ahead_max: CLOCK_AHEAD_MAX, backlog_bytes_max: BACKLOG_BYTES_MAX };
 
 /// A replica's part in a group with several lanes; empty in a group with one.
 pub(crate) struct Lanes {
     /// For a group with several lanes: the merge of their logs, and the state's position in it.
-    pub merging: Option<Box<Merger>>,
+    pub merger: Option<Box<Merger>>,
     /// For a lane that is not its group's first: its link to the group's state machine.
     pub sender: Option<Box<LaneSender>>,
 }
 
 impl Lanes {
     pub(crate) fn new(group: GroupId) -> Self {
-        Self { merging: None, sender: (group.lane() > 0).then(|| Box::new(LaneSender::new())) }
+        Self { merger: None, sender: (group.lane() > 0).then(|| Box::new(LaneSender::new())) }
     }
 
     /// Whether this is a lane other than its group's first, which has a log but no state.
@@ -42,18 +42,18 @@ impl Lanes {
 
     /// Whether the state here is merged from several logs.
     pub(crate) fn is_merging(&self) -> bool {
-        self.merging.is_some()
+        self.merger.is_some()
     }
 
     /// Whether the group's state machine applies too slowly for this lane to take further commands from its leader.
     pub(crate) fn is_saturated(&self) -> bool {
-        self.merging.as_ref().is_some_and(|it| it.is_saturated)
+        self.merger.as_ref().is_some_and(|it| it.is_saturated)
             || self.sender.as_ref().is_some_and(|it| it.is_saturated)
     }
 
     /// Returns the last entry of this log that the merge has consumed, given that Raft has delivered up to `applied`.
-    pub(crate) fn consumed(&self, group: GroupId, applied: Index) -> Index {
-        match (&self.merging, &self.sender) {
+    pub(crate) fn last_merged(&self, group: GroupId, applied: Index) -> Index {
+        match (&self.merger, &self.sender) {
             (Some(merging), _) => merging.consumed_index(group),
             (None, Some(outlet)) => outlet.evictable_upto(applied),
             (None, None) => applied,
@@ -70,11 +70,11 @@ impl Lanes {
     }
 
     pub(crate) fn wait_us(&self) -> Option<u64> {
-        self.merging.as_deref().map(Merger::wait_us)
+        self.merger.as_deref().map(Merger::wait_us)
     }
 
     pub(crate) fn statuses(&self) -> Vec<LaneStatus> {
-        self.merging.as_deref().map(Merger::statuses).unwrap_or_default()
+        self.merger.as_deref().map(Merger::statuses).unwrap_or_default()
     }
 }
 
@@ -84,8 +84,7 @@ pub(crate) struct Merger {
     pub merge: Merge,
     /// How many merged entries the newest durable snapshot covers.
     pub snapshot_index: Index,
-    /// Where the newest durable snapshot stands in each lane; `None` if it was taken when the group
-    /// had one lane.
+    /// The newest durable snapshot's position in each lane; `None` if it was taken when the group had one lane.
     pub snapshot_positions: Option<Cut>,
     /// Whether the newest durable snapshot has not been reported to the lanes yet.
     pub has_new_snapshot: bool,
@@ -126,10 +125,10 @@ impl MergeQueues {
     /// Whether no request waits for a lane's entry or read index.
     pub(crate) fn is_quiescent(&self) -> bool {
         self.local_messages.is_empty()
-            && self.receivers.values().flat_map(VecMap::values).all(Reader::is_quiescent)
+            && self.receivers.values().flat_map(VecMap::values).all(LaneReader::is_quiescent)
     }
 
-    /// Records that the lane at position `i` may have something to report.
+    /// Marks the lane replica at index `i` as possibly having entries or status to send to its state machine.
     pub(crate) fn schedule_flush(&mut self, i: usize) {
         self.lanes_to_flush.insert(i);
     }
@@ -141,8 +140,7 @@ impl MergeQueues {
         }
     }
 
-    /// Returns the merge's receiving end for `lane`, creating it if needed.
-    pub(crate) fn receiver_for(&mut self, lane: GroupId) -> &mut Reader {
+    pub(crate) fn receiver_for(&mut self, lane: GroupId) -> &mut LaneReader {
         self.receivers.entry(lane.base()).or_default().entry(lane).or_default()
     }
 
@@ -155,10 +153,11 @@ impl MergeQueues {
 
     /// Whether every secondary lane of `group` has reported that its local replica receives all entries.
     pub(crate) fn all_lanes_receive(&self, lanes: &Lanes, group: GroupId) -> bool {
-        let Some(merging) = &lanes.merging else { return true };
+        let Some(merging) = &lanes.merger else { return true };
         let inlets = self.receivers.get(&group);
-        let hears =
-            |lane| inlets.and_then(|it| it.get(&lane)).is_some_and(|it| it.report.receives_all);
+        let hears = |lane| {
+            inlets.and_then(|it| it.get(&lane)).is_some_and(|it| it.report.receives_all_entries)
+        };
         merging.merge.views().all(|view| view.lane == group || hears(view.lane))
     }
 }
@@ -171,7 +170,7 @@ impl Merger {
     }
 
     pub(crate) fn new(cut: Cut, snapshot_index: Index) -> Self {
-        let merge = Merge::new(CONFIG, cut);
+        let merge = Merge::new(MERGE_CONFIG, cut);
         let last_log_position = Default::default();
         Self {
             merge,
@@ -186,7 +185,7 @@ impl Merger {
     }
 
     /// Restarts the merge at `cut`, after a snapshot has replaced the state.
-    pub(crate) fn replace(&mut self, cut: Cut) {
+    pub(crate) fn restart_from_snapshot(&mut self, cut: Cut) {
         if self.merge.install(cut.clone()) {
             (self.snapshot_index, self.snapshot_positions, self.is_state_new) =
                 (cut.index, Some(cut), true);
@@ -205,7 +204,6 @@ impl Merger {
         self.mean_wait / 16
     }
 
-    /// The status of each lane, for `/status`.
     fn statuses(&self) -> Vec<LaneStatus> {
         let status = |view: LaneView| LaneStatus {
             lane: view.lane,
@@ -245,22 +243,20 @@ pub(crate) fn snapshot_meta_of(point: &Point, info: Option<&GroupInfo>) -> Optio
     Some(SnapshotMeta { index, term, timestamp, configuration })
 }
 
-/// Converts an entry of a lane's log to the merge's form.
-pub(crate) fn entry_of(entry: &raft::Entry) -> Entry {
+pub(crate) fn to_merge_entry(entry: &raft::Entry) -> Entry {
     let raft::Entry { index, term, timestamp, kind, ref payload } = *entry;
     let content = match kind {
         EntryKind::Noop => Content::Nothing,
         EntryKind::Configuration => Content::Configuration(payload.clone()),
         EntryKind::Command if payload.is_empty() => Content::Nothing,
-        EntryKind::Command => {
-            lane_added(payload).map_or_else(|| Content::Commands(payload.clone()), Content::AddLane)
-        }
+        EntryKind::Command => parse_added_lane(payload)
+            .map_or_else(|| Content::Commands(payload.clone()), Content::AddLane),
     };
     Entry { index, term, timestamp, content }
 }
 
 /// The lane that an entry adds to the merge, if its payload is an `AddLane` order.
-pub(crate) fn lane_added(payload: &[u8]) -> Option<GroupId> {
+pub(crate) fn parse_added_lane(payload: &[u8]) -> Option<GroupId> {
     let frame = scan_trusted(payload)?;
     // `AddLane` is always alone in its entry. Check that first, because other control commands are slow to parse.
     if frame.kind != FrameKind::Order || frame.bytes.len() < payload.len() {

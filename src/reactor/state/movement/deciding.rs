@@ -11,7 +11,7 @@ use super::effects::MoveEffects;
 use super::gaining::{SlotImporter, send_verdicts};
 use super::giving::SlotExporter;
 use super::legs::SlotMove;
-use super::pull::RETRY_AFTER;
+use super::pull::RECHECK_DELAY;
 use super::state::{Verdict, runs_of};
 use super::view::View;
 
@@ -39,7 +39,7 @@ impl MigrationState {
         if view.skips_epochs() {
             self.offers.step(view, map, &self.exporter, now, &mut effects);
         }
-        if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_done()) {
+        if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_epoch_done()) {
             self.advance(view, map, now, &mut effects);
         }
         self.report.send(view, now, &mut effects);
@@ -60,14 +60,15 @@ impl MigrationState {
             Message::Award(award) => view.accept_assignment(award, &mut effects),
             // A halted group ignores migration messages, because it might contradict an answer that it gave and then lost.
             _ if is_halted => {}
-            Message::Transition { epoch, gained, lost } => {
-                let next = view.slots.may_begin_epoch(epoch);
-                if next && view.slots.is_done() && !view.in_flight && !view.skips_epochs() {
-                    effects.propose(&Order::BeginEpoch { epoch, gained, lost });
+            Message::Transition { epoch, gained_slots, lost_slots } => {
+                let chunk = view.slots.may_begin_epoch(epoch);
+                if chunk && view.slots.is_epoch_done() && !view.is_changing && !view.skips_epochs()
+                {
+                    effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
                 }
             }
-            Message::Pull { epoch, group, slot, transfer: arrival, next, room } => {
-                let (taker, wanted) = (SlotMove { group, epoch }, (slot, arrival, next, room));
+            Message::Pull { epoch, group, slot, transfer: arrival, chunk, quota } => {
+                let (taker, wanted) = (SlotMove { group, epoch }, (slot, arrival, chunk, quota));
                 self.exporter.handle_pull(view, taker, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {
@@ -75,7 +76,7 @@ impl MigrationState {
                 self.importer.handle_offer(group, &slots, now);
                 self.importer.step(view, now, &mut effects);
             }
-            Message::Queued { slot, .. } => self.importer.handle_queued(slot, now),
+            Message::SlotQueued { slot, .. } => self.importer.handle_queued(slot, now),
             Message::PieceSent { epoch, bytes, .. } => {
                 self.importer.handle_chunk(view, epoch, bytes, now, &mut effects);
             }
@@ -86,7 +87,7 @@ impl MigrationState {
                 self.importer.restart_import(view, slot, arrival, &mut effects);
             }
             Message::TakenAsked { epoch, group, slots } => {
-                let awaited = view.by_verdict(&slots, epoch, Verdict::Fetching);
+                let awaited = view.slots_with_verdict(&slots, epoch, Verdict::Fetching);
                 view.propose_source(group, epoch, &awaited, &mut effects);
                 self.importer.fetch_frozen(view, &awaited, now, &mut effects);
                 send_verdicts(view, (group, epoch), &slots, &mut effects);
@@ -108,7 +109,7 @@ impl MigrationState {
         effects
     }
 
-    /// Has the group begin a later epoch, and tries again until it has.
+    /// Tries to advance the group to a later shard map epoch, retrying with backoff.
     fn advance(&mut self, view: View<'_>, map: &ShardMap, now: Time, effects: &mut MoveEffects) {
         let present = view.slots.epoch();
         let tried = self.epoch_attempt.filter(|&(epoch, ..)| epoch == present);
@@ -116,9 +117,9 @@ impl MigrationState {
         if let Some(again) = again.filter(|&again| now < again) {
             return effects.wake(again);
         }
-        effects.wake(now + RETRY_AFTER);
+        effects.wake(now + RECHECK_DELAY);
         // Adopting a map need not wait for entries in flight, because slot chunks may be in flight continuously.
-        if view.in_flight && (again.is_some() || !view.skips_epochs()) {
+        if view.is_changing && (again.is_some() || !view.skips_epochs()) {
             return;
         }
         let count = tried.map_or(0, |(.., count)| count);
@@ -140,8 +141,8 @@ impl View<'_> {
         let (group, born) = (self.group, self.slots.has_begun());
         let epoch = if born { self.slots.epoch() + 1 } else { info.born };
         if !born && (epoch, map.epoch) == (FIRST_EPOCH, FIRST_EPOCH) {
-            let (gained, lost) = (initial_slots(map, group), Vec::new());
-            effects.propose(&Order::BeginEpoch { epoch, gained, lost });
+            let (gained_slots, lost_slots) = (initial_slots(map, group), Vec::new());
+            effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
         } else {
             effects.send_or_resend(META, &Message::TransitionWanted { group, epoch }, again);
         }

@@ -13,11 +13,10 @@ pub(crate) struct MoveEffects {
     pub control_frames: Vec<(AlignedBuf, bool)>,
     /// Groups whose leader does not answer, so that other nodes are to be asked who leads them.
     pub leader_queries: Vec<GroupId>,
-    /// When the leader is to decide again, even if nothing happens until then.
+    /// When the leader must run its next slot migration step, even if no event occurs before.
     pub wake_at: Option<Time>,
 }
 
-/// A message for the leader of another group.
 #[derive(Debug)]
 pub(crate) struct LeaderMessage {
     /// The group whose leader gets the message.
@@ -29,20 +28,17 @@ pub(crate) struct LeaderMessage {
 }
 
 impl MoveEffects {
-    /// Sends a message to the leader of `group`.
     pub(super) fn send(&mut self, group: GroupId, message: &Message<'_>) {
         self.send_or_resend(group, message, false);
     }
 
-    /// Sends a message to the leader of `to`, by all paths if it is sent `is_retry` for want of an
-    /// answer.
+    /// Sends a message to the leader of `to`. A retry is sent over all paths, direct and relayed.
     pub(super) fn send_or_resend(&mut self, to: GroupId, message: &Message<'_>, is_retry: bool) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
         self.messages.push(LeaderMessage { to, frame: AlignedBuf::copy_of(&frame), is_retry });
     }
 
-    /// Queues a control command for the group's log.
     pub(super) fn propose(&mut self, order: &Order<'_>) {
         self.propose_with(order, false);
     }
@@ -55,19 +51,17 @@ impl MoveEffects {
         self.control_frames.push((AlignedBuf::copy_of(&frame), promised));
     }
 
-    /// Asks other nodes for the members and the leader of `group`.
     pub(super) fn query_leader(&mut self, group: GroupId) {
         if !self.leader_queries.contains(&group) {
             self.leader_queries.push(group);
         }
     }
 
-    /// Has the leader decide again no later than `at`.
+    /// Schedules the leader's next slot migration step no later than `at`.
     pub(super) fn wake(&mut self, at: Time) {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
 
-    /// Returns the total bytes of the queued messages and control commands.
     pub(crate) fn bytes(&self) -> usize {
         let messages = self.messages.iter().map(|saying| saying.frame.len());
         messages.chain(self.control_frames.iter().map(|(frame, _)| frame.len())).sum()

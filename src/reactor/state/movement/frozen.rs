@@ -28,7 +28,7 @@ struct StatusQuery {
     /// The index of the entry that froze the oldest slot. While it keeps changing, the move progresses and needs no query.
     oldest_freeze: Index,
     attempts: u32,
-    due: Time,
+    due_at: Time,
 }
 
 impl FrozenSlots {
@@ -36,28 +36,28 @@ impl FrozenSlots {
     pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let mut frozen: VecMap<(GroupId, u64), Vec<(Slot, Index)>> = VecMap::new();
         for (slot, state) in view.machine.moving_slots() {
-            let SlotState::Frozen { index } = state else { continue };
+            let SlotState::Frozen { log_index } = state else { continue };
             let SlotMove { group, epoch } =
                 view.slots.handover_of(slot).expect("it is frozen for somebody");
-            frozen.entry((group, epoch)).or_default().push((slot, index));
+            frozen.entry((group, epoch)).or_default().push((slot, log_index));
         }
         let before = std::mem::take(&mut self.0);
         for (key @ (to, epoch), slots) in frozen {
             let oldest_freeze = slots.iter().map(|it| it.1).min().expect("an entry has a slot");
-            let new = StatusQuery { oldest_freeze, attempts: 0, due: now + QUERY_BACKOFF.first };
+            let new = StatusQuery { oldest_freeze, attempts: 0, due_at: now + QUERY_BACKOFF.first };
             let mut question =
                 *before.get(&key).filter(|it| it.oldest_freeze == oldest_freeze).unwrap_or(&new);
-            if question.due <= now {
+            if question.due_at <= now {
                 let slots = runs_of(slots.into_iter().map(|(slot, _)| (slot, to)));
                 let message = Message::TakenAsked { epoch, group: view.group, slots };
                 effects.send_or_resend(to, &message, question.attempts > 0);
-                question.due = now + QUERY_BACKOFF.after(question.attempts);
+                question.due_at = now + QUERY_BACKOFF.after(question.attempts);
                 question.attempts = question.attempts.saturating_add(1);
                 if question.attempts.is_multiple_of(QUERIES_BEFORE_LOOKUP) {
                     effects.query_leader(to);
                 }
             }
-            effects.wake(question.due);
+            effects.wake(question.due_at);
             self.0.insert(key, question);
         }
     }

@@ -22,7 +22,7 @@ use sunstar_wire::movement::{Message, Order};
 
 use super::effects::MoveEffects;
 use super::pace::SmallChunkCounter;
-use super::pull::{FetchStep, RETRY_AFTER, SlotFetch};
+use super::pull::{FetchStep, RECHECK_DELAY, SlotFetch};
 use super::room::Budget;
 use super::source::SourceGroup;
 use super::state::{NO_GROUP, Verdict, runs_of, slots_of};
@@ -30,12 +30,11 @@ use super::view::View;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The maximum number of slots fetched concurrently: for large slots, and for small slots.
-const SLOTS_MAX: (usize, usize) = (32, 128);
+const FETCHES_MAX: (usize, usize) = (32, 128);
 
-/// A leader's state for importing slots.
 #[derive(Debug, Default)]
 pub(crate) struct SlotImporter {
-    /// The slots being fetched: at most `SLOTS_MAX`, plus any that are frozen at their source.
+    /// The slots being fetched: at most `FETCHES_MAX`, plus any that are frozen at their source.
     fetches: VecMap<Slot, SlotFetch>,
     /// The groups from which slots were fetched.
     sources: VecMap<GroupId, SourceGroup>,
@@ -55,7 +54,7 @@ impl View<'_> {
     }
 
     /// Returns those of `slots` whose freeze in epoch `number` has this `verdict`.
-    pub(super) fn by_verdict(
+    pub(super) fn slots_with_verdict(
         self,
         slots: &[SlotRun],
         number: u64,
@@ -71,7 +70,7 @@ impl SlotImporter {
     pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         self.report_finished(view, effects);
         self.start_fetches(view);
-        let crowded = view.slots.arriving().len() > self.fetches.len();
+        let crowded = view.slots.arriving_slots().len() > self.fetches.len();
         let mut room = view.resources.capacity;
         let mut yielding = Vec::new();
         for (&slot, pull) in &mut self.fetches {
@@ -87,7 +86,7 @@ impl SlotImporter {
             }
         }
         for slot in yielding {
-            effects.wake(now + RETRY_AFTER);
+            effects.wake(now + RECHECK_DELAY);
             self.fetches.remove(&slot);
         }
     }
@@ -103,7 +102,6 @@ impl SlotImporter {
         }
     }
 
-    /// Records that the source group has queued the request for a slot.
     pub(super) fn handle_queued(&mut self, slot: Slot, now: Time) {
         if let Some(pull) = self.fetches.get_mut(&slot) {
             self.sources.entry(pull.from).or_default().record_message(now);
@@ -120,7 +118,7 @@ impl SlotImporter {
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        let Ok(PieceAddress { slot, import_id: arrival, sequence, completes, is_final }) =
+        let Ok(PieceAddress { slot, import_id: arrival, sequence, completes_slot, is_final }) =
             PieceAddress::parse(bytes)
         else {
             tracing::warn!(group = %view.group, "what came is no piece of a slot");
@@ -141,7 +139,7 @@ impl SlotImporter {
         pull.is_frozen |= is_final;
         pull.epoch = Some(epoch);
         effects.propose_with(&Order::Piece { epoch, bytes }, is_final);
-        if completes {
+        if completes_slot {
             effects.propose_with(&Order::Serve { epoch, slot, transfer: arrival }, true);
         }
     }
@@ -178,7 +176,8 @@ impl SlotImporter {
             SlotState::Arriving(present) if present.id == transfer_id => present,
             _ => return,
         };
-        if let Some(pull) = self.fetches.get(&slot).filter(|_| present.next > 0 && !view.in_flight)
+        if let Some(pull) =
+            self.fetches.get(&slot).filter(|_| present.next > 0 && !view.is_changing)
         {
             let epoch = view.slots.epoch();
             effects
@@ -210,7 +209,7 @@ impl SlotImporter {
     fn report_finished(&mut self, view: View<'_>, effects: &mut MoveEffects) {
         let mut ended: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
         self.fetches.retain(|&slot, pull| {
-            let arrives = view.slots.arriving().contains(&slot);
+            let arrives = view.slots.arriving_slots().contains(&slot);
             if let Some(number) = pull.epoch.filter(|_| !arrives) {
                 ended.entry((pull.from, number)).or_default().push((slot, view.group));
             }
@@ -226,23 +225,22 @@ impl SlotImporter {
         self.fetches.values().map(|pull| pull.from)
     }
 
-    /// Returns the bytes reserved for each slot that is being fetched.
     pub(crate) fn reservations(&self) -> impl Iterator<Item = u64> {
         self.fetches.values().map(SlotFetch::total_reserved)
     }
 
     /// If slots wait for capacity, returns the smallest shortfall of any one slot and their total shortfall, in bytes.
-    pub(crate) fn shortfall(&self) -> Option<(u64, u64)> {
+    pub(crate) fn capacity_shortfall(&self) -> Option<(u64, u64)> {
         let lacks = || self.fetches.values().map(SlotFetch::shortfall).filter(|&bytes| bytes > 0);
         Some((lacks().min()?, lacks().fold(0, u64::saturating_add)))
     }
 
-    /// Begins to fetch further slots, round robin, up to the limit.
+    /// Starts fetching more incoming slots, round-robin, up to the concurrency limit.
     fn start_fetches(&mut self, view: View<'_>) {
         let with_room = self.fetches.values().filter(|pull| pull.total_reserved() > 0).count()
-            + view.resources.capacity.spare_slots();
-        let slots_max = self.small_chunks.slots_max(SLOTS_MAX).min(with_room).max(SLOTS_MAX.0);
-        let arriving = view.slots.arriving();
+            + view.resources.capacity.available_imports();
+        let slots_max = self.small_chunks.slots_max(FETCHES_MAX).min(with_room).max(FETCHES_MAX.0);
+        let arriving = view.slots.arriving_slots();
         let behind =
             arriving.range(self.cursor..).skip(usize::from(arriving.contains(&self.cursor)));
         for &slot in behind.chain(arriving.range(..=self.cursor)) {
@@ -273,7 +271,7 @@ pub(super) fn send_verdicts(
     effects: &mut MoveEffects,
 ) {
     let [taken, refused] =
-        [Verdict::Taken, Verdict::Refused].map(|it| view.by_verdict(slots, epoch, it));
+        [Verdict::Taken, Verdict::Refused].map(|it| view.slots_with_verdict(slots, epoch, it));
     if !taken.is_empty() {
         effects.send(giver, &Message::Taken { epoch, slots: taken });
     }
@@ -288,16 +286,16 @@ fn advance(
     source: &mut SourceGroup,
     view: View<'_>,
     (slot, arrival): (Slot, Import),
-    room: &mut Budget,
+    quota: &mut Budget,
     now: Time,
     effects: &mut MoveEffects,
 ) {
-    let (epoch, group, next) = (view.slots.epoch(), view.group, arrival.next);
-    match pull.step(view, arrival, room, source, now, effects) {
+    let (epoch, group, chunk) = (view.slots.epoch(), view.group, arrival.next);
+    match pull.step(view, arrival, quota, source, now, effects) {
         FetchStep::Wait => {}
-        FetchStep::RequestChunk { by_all_paths, capacity: room } => {
+        FetchStep::RequestChunk { by_all_paths, capacity: quota } => {
             let arrival = arrival.id;
-            let message = Message::Pull { epoch, group, slot, transfer: arrival, next, room };
+            let message = Message::Pull { epoch, group, slot, transfer: arrival, chunk, quota };
             effects.send_or_resend(pull.from, &message, by_all_paths);
         }
         FetchStep::Restart => {

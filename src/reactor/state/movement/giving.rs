@@ -31,8 +31,8 @@ use super::effects::MoveEffects;
 use super::frozen::FrozenSlots;
 use super::legs::SlotMove;
 use super::pace::{CongestionWindow, SmallChunkCounter};
-use super::pull::RETRY_AFTER;
-use super::room::INITIAL_MAX;
+use super::pull::RECHECK_DELAY;
+use super::room::INITIAL_RESERVATION_MAX;
 use super::state::{runs_of, slots_of};
 use super::turns::ExportQueue;
 use super::view::{MoveResources, View};
@@ -52,12 +52,10 @@ const EXPORT_TTL: Micros = Micros::from_secs(5);
 /// How long an export that waits for its destination still counts against `EXPORTS_MAX`.
 const IDLE_AFTER: Micros = Micros::from_secs(1);
 
-/// A leader's state for exporting slots.
 #[derive(Default)]
 pub(crate) struct SlotExporter {
-    /// The slots being exported.
     exports: VecMap<Slot, Export>,
-    pace: CongestionWindow,
+    send_window: CongestionWindow,
     small_chunks: SmallChunkCounter,
     queue: ExportQueue,
     /// The epoch in which the slots in `queue` were requested.
@@ -69,7 +67,6 @@ pub(crate) struct SlotExporter {
 
 /// The export of one slot, for one import attempt at the destination group.
 struct Export {
-    /// The group that fetches the slot.
     destination: GroupId,
     /// The index in the destination's log that identifies the import attempt.
     import_id: Index,
@@ -78,19 +75,19 @@ struct Export {
     /// The current copy round: the slot's content, or its changes since the last round. `None` before the first chunk.
     round: Option<CopyRound>,
     /// The number of the requested chunk that is not sent yet, because it waits for the freeze or the rate limit.
-    wanted: Option<u64>,
+    requested: Option<u64>,
     /// The bytes that the destination has reserved; `u64::MAX` if it does not report them.
-    reserved: u64,
+    reserved_bytes: u64,
     /// The capacity that the destination was last asked to reserve, until the next copy round starts.
     needed_capacity: Option<CapacityNeeded>,
-    /// When the order to freeze the slot was last proposed.
+    /// When the command to freeze the slot was last proposed.
     freeze_asked_at: Option<Time>,
     /// When a chunk was last requested.
     used_at: Time,
     /// When a chunk was sent last.
     sent_at: Time,
-    /// The bytes that the export held and the state did not, at the last measurement.
-    cost: u64,
+    /// The bytes retained only by this export and no longer by the live state machine, at the last measurement.
+    retained_bytes: u64,
 }
 
 /// The capacity that the next copy round needs at the destination group.
@@ -107,24 +104,21 @@ struct CopyRound {
     image: SlotExport,
     /// The position before the last chunk sent, which may be requested again.
     previous_cursor: SlotPieces,
-    /// The position of the next chunk.
-    next: SlotPieces,
-    /// Bytes sent in this round.
+    next_chunk: SlotPieces,
     bytes: u64,
     /// The number of copy rounds so far, including this one.
     number: u32,
 }
 
-/// The response to a request for a chunk.
-enum Answer {
+enum Response {
     Chunk(Vec<u8>),
-    /// The slot is to be frozen first. Its last round has about this many bytes.
+    /// The slot must be frozen first. Its final copy pass has about this many bytes.
     NeedsFreeze(u64),
     /// The destination must first reserve this many bytes.
     NeedsCapacity(u64),
     /// There is nothing to send, for instance because a later chunk was requested since.
-    Nothing,
-    /// The chunk belongs to a round that this leader does not know.
+    NothingToSend,
+    /// The requested chunk belongs to a copy pass over the slot that this leader has no record of.
     UnknownRound,
 }
 
@@ -134,11 +128,11 @@ impl SlotExporter {
         self.exports.retain(|slot, export| {
             export.is_current(view, *slot) && now < export.used_at + EXPORT_TTL
         });
-        self.pace.retain(now, |slot| self.exports.contains_key(slot));
-        let waiting = self.exports.iter().filter(|(_, export)| export.wanted.is_some());
+        self.send_window.retain(now, |slot| self.exports.contains_key(slot));
+        let waiting = self.exports.iter().filter(|(_, export)| export.requested.is_some());
         let oldest_first: BTreeSet<_> = waiting.map(|(slot, it)| (it.sent_at, *slot)).collect();
         for (_, slot) in oldest_first {
-            self.answer(view, slot, now, effects);
+            self.on_pull(view, slot, now, effects);
         }
         if let Some(oldest) = self.exports.values().map(|export| export.used_at).min() {
             effects.wake(oldest + EXPORT_TTL);
@@ -157,7 +151,7 @@ impl SlotExporter {
         &mut self,
         view: View<'_>,
         taker: SlotMove,
-        (slot, import_id, next, reserved): (Slot, Index, u64, u64),
+        (slot, import_id, next, reserved_bytes): (Slot, Index, u64, u64),
         now: Time,
         effects: &mut MoveEffects,
     ) {
@@ -169,7 +163,7 @@ impl SlotExporter {
         if taker.group != handover.group || !agrees {
             return;
         }
-        let reserved = if reserved == 0 { u64::MAX } else { reserved };
+        let reserved_bytes = if reserved_bytes == 0 { u64::MAX } else { reserved_bytes };
         // A delayed request from an earlier import attempt must not cancel the current export.
         if self
             .exports
@@ -181,17 +175,19 @@ impl SlotExporter {
         if is_served && next == 0 && !self.exports.contains_key(&slot) {
             let free = self.available_exports(now);
             if !self.current_queue(view).admit(taker.group, slot, free, now) {
-                effects.wake(now + RETRY_AFTER);
-                return effects.send(taker.group, &Message::Queued { epoch: handover.epoch, slot });
+                effects.wake(now + RECHECK_DELAY);
+                return effects
+                    .send(taker.group, &Message::SlotQueued { epoch: handover.epoch, slot });
             }
         }
         match self.exports.get_mut(&slot) {
             Some(export) if export.import_id > import_id => return,
             Some(export) => {
-                if export.round.as_ref().is_some_and(|round| round.next.number() == next) {
-                    self.pace.record_ack(now, slot, taker.group);
+                if export.round.as_ref().is_some_and(|round| round.next_chunk.sequence() == next) {
+                    self.send_window.record_ack(now, slot, taker.group);
                 }
-                (export.wanted, export.reserved, export.used_at) = (Some(next), reserved, now);
+                (export.requested, export.reserved_bytes, export.used_at) =
+                    (Some(next), reserved_bytes, now);
             }
             None if next > 0 => return Self::send_unknown(view, slot, import_id, effects),
             None => {
@@ -200,19 +196,19 @@ impl SlotExporter {
                     import_id,
                     freeze_index: None,
                     round: None,
-                    wanted: Some(next),
-                    reserved,
+                    requested: Some(next),
+                    reserved_bytes,
                     needed_capacity: None,
                     freeze_asked_at: None,
                     used_at: now,
                     sent_at: now,
-                    cost: 0,
+                    retained_bytes: 0,
                 };
                 self.exports.insert(slot, export);
             }
         }
         effects.wake(now + EXPORT_TTL);
-        self.answer(view, slot, now, effects);
+        self.on_pull(view, slot, now, effects);
     }
 
     pub(crate) fn has_exports(&self) -> bool {
@@ -220,16 +216,16 @@ impl SlotExporter {
     }
 
     /// Adds to `costs` the memory held by the exports of slots that are still written to.
-    pub(crate) fn measure(&mut self, now: Time, machine: &Machine, costs: &mut Vec<Cost>) {
+    pub(crate) fn add_costs(&mut self, now: Time, machine: &Machine, costs: &mut Vec<Cost>) {
         for (&slot, export) in self.exports.iter_mut().filter(|(_, it)| it.freeze_index.is_none()) {
             let Some(round) = &export.round else { continue };
             if !machine.is_suspended() {
-                export.cost = round.previous_cursor.retained_bytes(machine);
+                export.retained_bytes = round.previous_cursor.retained_bytes(machine);
             }
             costs.push(Cost {
                 group: machine.group(),
-                holder: ImageUse::Move(slot),
-                bytes: export.cost,
+                used_for: ImageUse::Move(slot),
+                bytes: export.retained_bytes,
                 bytes_max: 2 * round.image.bytes(),
                 is_pinned: self.aborted_slots.contains(&slot)
                     && now.since(export.sent_at) < IDLE_TIMEOUT,
@@ -252,11 +248,11 @@ impl SlotExporter {
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        for (slot, freeze) in frozen_for(view, epoch, slots) {
+        for (slot, freeze_index) in slots_frozen_in(view, epoch, slots) {
             if let Some(export) = self.exports.get(&slot) {
-                self.pace.record_ack(now, slot, export.destination);
+                self.send_window.record_ack(now, slot, export.destination);
             }
-            effects.propose(&Order::Drop { epoch, slot, freeze });
+            effects.propose(&Order::Drop { epoch, slot, freeze_index });
         }
     }
 
@@ -268,53 +264,56 @@ impl SlotExporter {
         effects: &mut MoveEffects,
     ) {
         if view.skips_epochs() && !is_planted(PlantedBug::NeverThaws) {
-            for (slot, freeze_index) in frozen_for(view, epoch, slots) {
+            for (slot, freeze_index) in slots_frozen_in(view, epoch, slots) {
                 effects.propose_with(&Order::Thaw { slot, freeze_index }, true);
             }
         }
     }
 
-    fn answer(&mut self, view: View<'_>, slot: Slot, now: Time, effects: &mut MoveEffects) {
+    fn on_pull(&mut self, view: View<'_>, slot: Slot, now: Time, effects: &mut MoveEffects) {
         let export = self.exports.get_mut(&slot).expect("the caller has looked");
         let SlotMove { group, epoch } = handover_of(view, slot).expect("its export is current");
-        export.freeze_index = freeze_of(view, slot);
+        export.freeze_index = freeze_index_of(view, slot);
         let (transfer, is_served) = (export.import_id, export.freeze_index.is_none());
         if view.resources.has_image_pressure {
-            self.pace.reset_rate_limit(now);
-        } else if is_served && let Some(until) = self.pace.blocked_until(now) {
+            self.send_window.reset_rate_limit(now);
+        } else if is_served && let Some(until) = self.send_window.blocked_until(now) {
             return effects.wake(until);
         }
-        let is_new = export.round.as_ref().is_none_or(|it| export.wanted == Some(it.next.number()));
+        let is_new = export
+            .round
+            .as_ref()
+            .is_none_or(|it| export.requested == Some(it.next_chunk.sequence()));
         match export.next_response(view, slot) {
-            Answer::Chunk(mut bytes) => {
+            Response::Chunk(mut bytes) => {
                 if is_new {
                     export.sent_at = now;
                 }
-                view.machine.set_chunk_timestamp(slot, &mut bytes, view.resources.time);
-                self.pace.record_sent(now, slot, bytes.len() as u64);
+                view.machine.set_chunk_timestamp(slot, &mut bytes, view.resources.log_time);
+                self.send_window.record_sent(now, slot, bytes.len() as u64);
                 self.small_chunks.record(bytes.len());
                 let bytes = &bytes[..];
                 effects.send(group, &Message::PieceSent { epoch, slot, transfer, bytes });
             }
-            Answer::NeedsFreeze(bytes) => {
-                self.pace.reserve(now, slot, bytes.min(view.resources.piece_bytes as u64));
-                let again = export.freeze_asked_at.map(|asked_at| asked_at + RETRY_AFTER);
-                if again.is_none_or(|again| now >= again && !view.in_flight) {
+            Response::NeedsFreeze(bytes) => {
+                self.send_window.reserve(now, slot, bytes.min(view.resources.chunk_bytes as u64));
+                let again = export.freeze_asked_at.map(|asked_at| asked_at + RECHECK_DELAY);
+                if again.is_none_or(|again| now >= again && !view.is_changing) {
                     export.freeze_asked_at = Some(now);
                     effects.propose(&Order::Freeze { epoch, slot });
                 }
-                return effects.wake(now + RETRY_AFTER);
+                return effects.wake(now + RECHECK_DELAY);
             }
-            Answer::NeedsCapacity(bytes) => {
+            Response::NeedsCapacity(bytes) => {
                 effects.send(group, &Message::RoomWanted { epoch, slot, transfer, bytes });
             }
-            Answer::Nothing => {}
-            Answer::UnknownRound => {
+            Response::NothingToSend => {}
+            Response::UnknownRound => {
                 self.exports.remove(&slot);
                 return Self::send_unknown(view, slot, transfer, effects);
             }
         }
-        export.wanted = None;
+        export.requested = None;
     }
 
     /// Sends an offer to each queued destination whose slots can now be exported.
@@ -327,7 +326,7 @@ impl SlotExporter {
         }
         if self.queue.has_waiting() {
             // Check again later, because idle exports stop counting against the limit as time passes.
-            effects.wake(now + RETRY_AFTER);
+            effects.wake(now + RECHECK_DELAY);
         }
     }
 
@@ -341,7 +340,7 @@ impl SlotExporter {
 
     /// Returns how many more exports may start. Idle ones do not count, so a failed or full destination blocks no other.
     fn available_exports(&self, now: Time) -> usize {
-        let is_active = |it: &&Export| it.wanted.is_some() || now < it.sent_at + IDLE_AFTER;
+        let is_active = |it: &&Export| it.requested.is_some() || now < it.sent_at + IDLE_AFTER;
         let active = self.exports.values().filter(is_active).count();
         self.small_chunks.slots_max(EXPORTS_MAX).saturating_sub(active)
     }
@@ -362,21 +361,22 @@ impl SlotExporter {
 }
 
 /// The index that identifies the slot's freeze, if it is frozen.
-fn freeze_of(view: View<'_>, slot: Slot) -> Option<Index> {
+fn freeze_index_of(view: View<'_>, slot: Slot) -> Option<Index> {
     match view.machine.slot_state(slot) {
-        SlotState::Frozen { index } => Some(index),
+        SlotState::Frozen { log_index } => Some(log_index),
         _ => None,
     }
 }
 
 /// Returns the destination group and freeze epoch of a slot that is frozen or is leaving.
 fn handover_of(view: View<'_>, slot: Slot) -> Option<SlotMove> {
-    let leaves = view.slots.leaving().contains(&slot) || freeze_of(view, slot).is_some();
+    let leaves =
+        view.slots.leaving_slots().contains(&slot) || freeze_index_of(view, slot).is_some();
     view.slots.handover_of(slot).filter(|_| leaves)
 }
 
 /// Returns those of `slots` that were frozen in `epoch` for the given destinations, with each freeze's log index.
-fn frozen_for(
+fn slots_frozen_in(
     view: View<'_>,
     epoch: u64,
     slots: &[SlotRun],
@@ -385,7 +385,7 @@ fn frozen_for(
         let meant = Some(SlotMove { group: run.group, epoch });
         let slots = slots_of(std::slice::from_ref(run));
         let slots = slots.filter(move |&slot| view.slots.handover_of(slot) == meant);
-        slots.filter_map(move |slot| Some((slot, freeze_of(view, slot)?)))
+        slots.filter_map(move |slot| Some((slot, freeze_index_of(view, slot)?)))
     })
 }
 
@@ -393,90 +393,93 @@ impl Export {
     /// Whether the slot is still moving to this export's destination, and was not thawed.
     fn is_current(&self, view: View<'_>, slot: Slot) -> bool {
         handover_of(view, slot).is_some_and(|leg| leg.group == self.destination)
-            && self.freeze_index.is_none_or(|freeze| freeze_of(view, slot) == Some(freeze))
+            && self.freeze_index.is_none_or(|freeze| freeze_index_of(view, slot) == Some(freeze))
     }
 
     /// Returns the requested chunk, or what must happen before it can be sent.
-    fn next_response(&mut self, view: View<'_>, slot: Slot) -> Answer {
-        let Some(wanted) = self.wanted else { return Answer::Nothing };
-        let MoveResources { piece_bytes, .. } = view.resources;
+    fn next_response(&mut self, view: View<'_>, slot: Slot) -> Response {
+        let Some(wanted) = self.requested else { return Response::NothingToSend };
+        let MoveResources { chunk_bytes, .. } = view.resources;
         if let Some(round) = &mut self.round {
             match wanted {
-                _ if wanted == round.previous_cursor.number() => {
-                    let again = round.previous_cursor.clone().next_piece(piece_bytes);
-                    return Answer::Chunk(again.expect("it was sent before"));
+                _ if wanted == round.previous_cursor.sequence() => {
+                    let again = round.previous_cursor.clone().next_piece(chunk_bytes);
+                    return Response::Chunk(again.expect("it was sent before"));
                 }
-                _ if wanted < round.previous_cursor.number() => return Answer::Nothing,
-                _ if wanted > round.next.number() => return Answer::UnknownRound,
+                _ if wanted < round.previous_cursor.sequence() => return Response::NothingToSend,
+                _ if wanted > round.next_chunk.sequence() => return Response::UnknownRound,
                 _ => {}
             }
-            if let Some(piece) = round.advance(piece_bytes) {
-                return Answer::Chunk(piece);
+            if let Some(piece) = round.advance(chunk_bytes) {
+                return Response::Chunk(piece);
             }
         } else if wanted > 0 {
-            return Answer::UnknownRound;
+            return Response::UnknownRound;
         }
         self.begin_round(view, slot)
     }
 
-    /// Begins the next round, once all chunks of the last one are sent.
-    fn begin_round(&mut self, view: View<'_>, slot: Slot) -> Answer {
-        let Ok(latest) = view.machine.export(slot) else { return Answer::Nothing };
-        let MoveResources { piece_bytes, .. } = view.resources;
+    /// Starts the next copy pass over the slot, once all chunks of the previous pass are sent.
+    fn begin_round(&mut self, view: View<'_>, slot: Slot) -> Response {
+        let Ok(latest) = view.machine.export(slot) else { return Response::NothingToSend };
+        let MoveResources { chunk_bytes, .. } = view.resources;
         let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
         if !latest.is_frozen()
-            && let Some(first) = self.prerequisite(latest.bytes(), number, piece_bytes)
+            && let Some(first) = self.prerequisite(latest.bytes(), number, chunk_bytes)
         {
             return first;
         }
         self.needed_capacity = None;
         let pieces = match &self.round {
-            None => latest.contents(self.import_id),
+            None => latest.all_chunks(self.import_id),
             Some(round) if is_planted(PlantedBug::SkipsLastRound) => {
-                latest.changes_since(&latest, self.import_id, round.next.number())
+                latest.changes_since(&latest, self.import_id, round.next_chunk.sequence())
             }
-            Some(round) => latest.changes_since(&round.image, self.import_id, round.next.number()),
+            Some(round) => {
+                latest.changes_since(&round.image, self.import_id, round.next_chunk.sequence())
+            }
         };
         let mut round = CopyRound {
             image: latest,
             previous_cursor: pieces.clone(),
-            next: pieces,
+            next_chunk: pieces,
             bytes: 0,
             number,
         };
-        let piece = round.advance(piece_bytes).expect("every round has a piece");
+        let piece = round.advance(chunk_bytes).expect("every round has a piece");
         self.round = Some(round);
-        Answer::Chunk(piece)
+        Response::Chunk(piece)
     }
 
     /// Returns the prerequisite for copy round `number` of a served slot of `size` bytes: more capacity at the
     /// destination, or the freeze. `None` if the round may start.
-    fn prerequisite(&mut self, size: u64, number: u32, piece_bytes: usize) -> Option<Answer> {
+    fn prerequisite(&mut self, size: u64, number: u32, piece_bytes: usize) -> Option<Response> {
         // Assume that this copy round will be as large as the previous one.
         let (arrived, length) =
             self.round.as_ref().map_or((0, size), |round| (round.image.bytes(), round.bytes));
         let is_last = length <= piece_bytes as u64 || number > COPY_ROUNDS_MAX;
         // Accept the capacity requested earlier, because a slot that keeps growing would always need a little more.
-        if let Some(met) = self.needed_capacity.filter(|needed| needed.bytes <= self.reserved) {
-            return (met.freezes_slot && is_last).then_some(Answer::NeedsFreeze(length));
+        if let Some(met) = self.needed_capacity.filter(|needed| needed.bytes <= self.reserved_bytes)
+        {
+            return (met.freezes_slot && is_last).then_some(Response::NeedsFreeze(length));
         }
         // If the destination cannot hold a large final round, keep copying, because a later round may be smaller.
-        let freezes_slot = is_last && (self.needed_capacity.is_none() || length <= INITIAL_MAX);
+        let freezes_slot =
+            is_last && (self.needed_capacity.is_none() || length <= INITIAL_RESERVATION_MAX);
         let growth = size.saturating_sub(arrived);
         let bytes = if freezes_slot { growth.max(length) } else { growth };
-        if bytes > self.reserved {
+        if bytes > self.reserved_bytes {
             self.needed_capacity = Some(CapacityNeeded { bytes, freezes_slot });
-            return Some(Answer::NeedsCapacity(bytes));
+            return Some(Response::NeedsCapacity(bytes));
         }
-        freezes_slot.then_some(Answer::NeedsFreeze(length))
+        freezes_slot.then_some(Response::NeedsFreeze(length))
     }
 }
 
 impl CopyRound {
-    /// The next chunk, if there is one.
     fn advance(&mut self, piece_bytes: usize) -> Option<Vec<u8>> {
-        let before = self.next.clone();
-        let piece = self.next.next_piece(piece_bytes)?;
+        let before = self.next_chunk.clone();
+        let piece = self.next_chunk.next_piece(piece_bytes)?;
         self.previous_cursor = before;
         self.bytes += piece.len() as u64;
         Some(piece)

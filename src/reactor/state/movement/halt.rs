@@ -14,10 +14,10 @@
 
 use sunstar_base::{GroupId, Index};
 
-use super::legs::{StateError, array};
+use super::legs::{StateError, read_array};
 
 /// The format number that starts a halted group's encoded slot state, and the size of its header.
-const FORMAT: u32 = 3;
+const HALTED_STATE_FORMAT: u32 = 3;
 const HEADER_BYTES: usize = 25;
 
 /// The replicated record that a group's slot moves are halted, so that no slot changes its state.
@@ -29,37 +29,37 @@ pub(crate) struct Halt {
     pub index: Index,
     /// Whether the group may have lost entries. Its slots may then belong to other groups, so it
     /// serves none.
-    pub is_recovered: bool,
+    pub may_lack_data: bool,
     /// The groups that were declared lost when this group was recovered.
-    pub abandoned: Vec<GroupId>,
+    pub lost_groups: Vec<GroupId>,
 }
 
 impl Halt {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let count = u32::try_from(self.abandoned.len()).expect("an order names few groups");
-        out.extend_from_slice(&FORMAT.to_le_bytes());
+        let count = u32::try_from(self.lost_groups.len()).expect("an order names few groups");
+        out.extend_from_slice(&HALTED_STATE_FORMAT.to_le_bytes());
         out.extend_from_slice(&self.round.to_le_bytes());
         out.extend_from_slice(&self.index.0.to_le_bytes());
-        out.push(self.is_recovered.into());
+        out.push(self.may_lack_data.into());
         out.extend_from_slice(&count.to_le_bytes());
-        out.extend(self.abandoned.iter().flat_map(|group| group.0.to_le_bytes()));
+        out.extend(self.lost_groups.iter().flat_map(|group| group.0.to_le_bytes()));
     }
 
     /// Splits a group's encoded slot state into its leading halt record, if any, and the rest.
     pub(super) fn decode(annex: &[u8]) -> Result<(Option<Self>, &[u8]), StateError> {
-        if !annex.starts_with(&FORMAT.to_le_bytes()) {
+        if !annex.starts_with(&HALTED_STATE_FORMAT.to_le_bytes()) {
             return Ok((None, annex));
         }
-        let wrong = StateError::Length(annex.len());
+        let wrong = StateError::WrongLength(annex.len());
         let (header, rest) = annex.split_at_checked(HEADER_BYTES).ok_or(wrong)?;
-        let count = u32::from_le_bytes(array(header, 21)) as usize;
+        let count = u32::from_le_bytes(read_array(header, 21)) as usize;
         let (groups, rest) = rest.split_at_checked(count * 4).ok_or(wrong)?;
-        let group = |at| GroupId(u32::from_le_bytes(array(groups, at * 4)));
+        let group = |at| GroupId(u32::from_le_bytes(read_array(groups, at * 4)));
         let halt = Self {
-            round: u64::from_le_bytes(array(header, 4)),
-            index: Index(u64::from_le_bytes(array(header, 12))),
-            is_recovered: header[20] != 0,
-            abandoned: (0..count).map(group).collect(),
+            round: u64::from_le_bytes(read_array(header, 4)),
+            index: Index(u64::from_le_bytes(read_array(header, 12))),
+            may_lack_data: header[20] != 0,
+            lost_groups: (0..count).map(group).collect(),
         };
         Ok((Some(halt), rest))
     }

@@ -30,7 +30,7 @@ impl HaltReporter {
         self.0 = Some((name, due, count.saturating_add(1)));
         effects.wake(due);
         match view.slots.legacy_recovery() {
-            Some(_) if view.in_flight || !view.machine.rules().reconciles() => {}
+            Some(_) if view.is_changing || !view.machine.rules().reconciles() => {}
             Some(groups) => {
                 effects.propose_with(&Order::Recovered { lost_groups: groups.to_vec() }, true);
             }
@@ -61,7 +61,7 @@ impl View<'_> {
     }
 
     fn inventory_message(self) -> Message<'static> {
-        let Halt { round, index, is_recovered, abandoned } =
+        let Halt { round, index, may_lack_data: is_recovered, lost_groups } =
             self.slots.halt().cloned().unwrap_or_default();
         let (ranges, txn_records) = if round == 0 {
             Default::default()
@@ -74,7 +74,7 @@ impl View<'_> {
             map_epoch: self.resources.map_epoch,
             round,
             halt_index: index,
-            lost_groups: abandoned,
+            lost_groups,
             inventory: SlotInventory { is_recovered, ranges },
             txn_records,
         })
@@ -105,7 +105,7 @@ impl View<'_> {
             SlotState::Frozen { .. } => {
                 Some((State::Frozen, self.slots.handover_of(slot).map_or(epoch, |leg| leg.epoch)))
             }
-            SlotState::Served if self.slots.leaving().contains(&slot) => {
+            SlotState::Served if self.slots.leaving_slots().contains(&slot) => {
                 Some((State::Leaving, epoch))
             }
             SlotState::Served => Some((State::Served, epoch)),

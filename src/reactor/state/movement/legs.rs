@@ -38,7 +38,6 @@ impl Moves {
         u32::try_from(self.0.len()).expect("runs of distinct slots")
     }
 
-    /// Returns the encoded size of one slot range, with or without its epoch.
     pub(super) const fn run_bytes(with_epochs: bool) -> usize {
         if with_epochs { 16 } else { 8 }
     }
@@ -58,14 +57,15 @@ impl Moves {
     pub(super) fn decode(bytes: &[u8], epoch: Option<u64>) -> Result<Self, StateError> {
         let mut free_from = 0;
         let run = |bytes: &[u8]| {
-            let first = u16::from_le_bytes(array(bytes, 0));
-            let last = u16::from_le_bytes(array(bytes, 2));
+            let first = u16::from_le_bytes(read_array(bytes, 0));
+            let last = u16::from_le_bytes(read_array(bytes, 2));
             if first < free_from || first > last || last >= SLOT_COUNT {
-                return Err(StateError::Run { first, last });
+                return Err(StateError::BadRange { first, last });
             }
             free_from = last + 1;
-            let run = SlotRun { first, last, group: GroupId(u32::from_le_bytes(array(bytes, 4))) };
-            Ok((run, epoch.unwrap_or_else(|| u64::from_le_bytes(array(bytes, 8)))))
+            let run =
+                SlotRun { first, last, group: GroupId(u32::from_le_bytes(read_array(bytes, 4))) };
+            Ok((run, epoch.unwrap_or_else(|| u64::from_le_bytes(read_array(bytes, 8)))))
         };
         let runs = bytes.chunks_exact(Self::run_bytes(epoch.is_none()));
         runs.map(run).collect::<Result<_, _>>().map(Self)
@@ -90,26 +90,19 @@ impl FromIterator<(Slot, SlotMove)> for Moves {
     }
 }
 
-/// The `N` bytes at offset `at`.
-pub(super) fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+pub(super) fn read_array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("within what was split off")
 }
 
-/// An error in decoding a group's stored slot state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StateError {
     /// The encoded state is shorter or longer than its header says.
     #[error("the annex of a group has {0} bytes, which is not what it says of itself")]
-    Length(usize),
+    WrongLength(usize),
     /// The encoded state has a format that this program does not know.
     #[error("the annex of a group has format {0}; this version reads formats up to 3")]
-    Format(u32),
+    UnknownFormat(u32),
     /// A run of slots is invalid, or does not come after the one before it.
     #[error("the annex of a group has a run of slots {first} to {last}, which cannot be there")]
-    Run {
-        /// The run's first slot.
-        first: u16,
-        /// The run's last slot.
-        last: u16,
-    },
+    BadRange { first: u16, last: u16 },
 }

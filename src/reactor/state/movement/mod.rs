@@ -37,9 +37,9 @@ pub(crate) struct MigrationState {
     pub reported_term: Term,
     /// The term that this state belongs to; `None` while there is nothing to move.
     pub term: Option<Term>,
-    /// `GroupState::change_count` at the last decision.
+    /// `GroupState::change_count` at the leader's last slot migration step.
     pub seen_changes: u64,
-    /// When to run the next migration step: the replica's entry in `SlotMigration::timers`.
+    /// When to run the next migration step: the replica's entry in `Movement::timers`.
     pub next_step_at: Option<Time>,
     pub importer: SlotImporter,
     pub exporter: SlotExporter,
@@ -61,7 +61,7 @@ impl MigrationState {
         *self = Self { reported_term, next_step_at, full_disks, ..Self::default() };
     }
 
-    /// Forgets the moves of the last term, because the replica leads in a new one.
+    /// Resets the slot migration state, because the replica has become leader in a new term.
     pub(crate) fn begin_term(&mut self, term: Option<Term>) {
         let Self { reported_term, next_step_at, report, full_disks, .. } = std::mem::take(self);
         *self = Self { reported_term, term, next_step_at, full_disks, report, ..Self::default() };

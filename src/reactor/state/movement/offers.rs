@@ -13,7 +13,7 @@ use sunstar_wire::movement::{Message, Order};
 
 use super::effects::MoveEffects;
 use super::giving::SlotExporter;
-use super::pull::RETRY_AFTER;
+use super::pull::RECHECK_DELAY;
 use super::state::{NO_GROUP, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{PlantedBug, is_planted};
@@ -31,8 +31,7 @@ pub(super) struct SlotOffers {
     epoch: u64,
     /// The number of offer rounds sent for `epoch`.
     rounds_sent: u32,
-    /// When the next offer is due.
-    next_at: Time,
+    next_offer_at: Time,
 }
 
 impl SlotOffers {
@@ -45,17 +44,17 @@ impl SlotOffers {
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        let is_rid = map.epoch == view.slots.epoch() && view.slots.leaving().is_empty();
+        let is_rid = map.epoch == view.slots.epoch() && view.slots.leaving_slots().is_empty();
         if is_rid || map.epoch < view.slots.epoch() || is_planted(PlantedBug::NothingOffered) {
             return;
         }
         if self.epoch != map.epoch {
             // Delay the first offer, because the destination groups must adopt the map first.
-            let soon = now + RETRY_AFTER;
-            let next_at = if self.epoch == 0 { soon } else { self.next_at.min(soon) };
-            *self = Self { epoch: map.epoch, rounds_sent: 0, next_at };
+            let soon = now + RECHECK_DELAY;
+            let next_offer_at = if self.epoch == 0 { soon } else { self.next_offer_at.min(soon) };
+            *self = Self { epoch: map.epoch, rounds_sent: 0, next_offer_at };
         }
-        if now >= self.next_at {
+        if now >= self.next_offer_at {
             let mut by_owner: VecMap<GroupId, Vec<(Slot, GroupId)>> = VecMap::new();
             let mut heard = VecSet::new();
             let served = view.machine.served_slots().iter();
@@ -76,10 +75,10 @@ impl SlotOffers {
                     self.rounds_sent > 0 && !heard.contains(&owner),
                 );
             }
-            self.next_at = now + OFFER_BACKOFF.after(self.rounds_sent).max(least);
+            self.next_offer_at = now + OFFER_BACKOFF.after(self.rounds_sent).max(least);
             self.rounds_sent = self.rounds_sent.saturating_add(1);
         }
-        effects.wake(self.next_at);
+        effects.wake(self.next_offer_at);
     }
 }
 
@@ -101,8 +100,8 @@ impl View<'_> {
         Some(Order::Adopt { epoch: map.epoch, created, owned, lost })
     }
 
-    /// Proposes to record that `holder` has `slots` for this group by the map of `epoch`, where the
-    /// state expects another source.
+    /// Proposes to record `holder` as the source group of those `slots`, awaited as of `epoch`, whose recorded source
+    /// differs.
     pub(super) fn propose_source(
         self,
         holder: GroupId,

@@ -6,7 +6,7 @@
 
 use sunstar_base::{ClusterVersion, GroupId, Slot, SlotSet};
 use sunstar_kv::{Machine, PieceAddress, SlotError, SlotState};
-use sunstar_placement::{Losses, META, ShardMap};
+use sunstar_placement::{LostSlots, META, ShardMap};
 use sunstar_wire::WireError;
 use sunstar_wire::frame::Frame;
 use sunstar_wire::map::SlotRun;
@@ -78,7 +78,9 @@ impl ApplyTarget<'_> {
             | Order::Settle(_)
             | Order::Reconcile { .. } => self.apply_reconciliation(order),
             _ if self.slots.halt().is_some() && moves_slots(&order) => Err(ControlError::Halted),
-            Order::BeginEpoch { epoch, gained, lost } => self.begin_epoch(epoch, &gained, &lost),
+            Order::BeginEpoch { epoch, gained_slots, lost_slots: lost } => {
+                self.begin_epoch(epoch, &gained_slots, &lost)
+            }
             Order::Adopt { .. } | Order::Expect { .. } | Order::Thaw { .. }
                 if !self.machine.rules().skips_epochs() || self.group == META =>
             {
@@ -92,8 +94,8 @@ impl ApplyTarget<'_> {
                 self.store_slot_state();
                 Ok(())
             }
-            Order::Thaw { slot, freeze_index: freeze } => {
-                self.machine.thaw_slot(slot, freeze)?;
+            Order::Thaw { slot, freeze_index } => {
+                self.machine.thaw_slot(slot, freeze_index)?;
                 self.slots.thaw(slot);
                 self.slots.refresh_slot(slot, self.machine);
                 self.store_slot_state();
@@ -127,12 +129,12 @@ impl ApplyTarget<'_> {
                 self.slots.refresh_slot(slot, self.machine);
                 Ok(())
             }
-            Order::Drop { epoch, slot, freeze } => {
+            Order::Drop { epoch, slot, freeze_index } => {
                 self.check_epoch(epoch)?;
                 self.slots.handover_of(slot).ok_or(ControlError::NotMoving(slot))?;
-                self.machine.drop_slot(slot, freeze)?;
+                self.machine.drop_slot(slot, freeze_index)?;
                 // A later map may already have assigned the slot back to this group.
-                if self.slots.arriving().contains(&slot) {
+                if self.slots.arriving_slots().contains(&slot) {
                     self.machine.begin_import(slot)?;
                 }
                 self.slots.refresh_slot(slot, self.machine);
@@ -191,7 +193,12 @@ impl ApplyTarget<'_> {
                 if is_meta {
                     self.shard_master.recover(self.machine, abandoned);
                 } else {
-                    self.slots.set_halt(Halt { round: 0, index, is_recovered: true, abandoned });
+                    self.slots.set_halt(Halt {
+                        round: 0,
+                        index,
+                        may_lack_data: true,
+                        lost_groups: abandoned,
+                    });
                     self.store_slot_state();
                 }
             }
@@ -204,14 +211,21 @@ impl ApplyTarget<'_> {
                 self.store_slot_state();
             }
             Order::Settle(award) => self.end_halt(&award)?,
-            Order::Reconcile { epoch, map, lost: abandoned, suspect, emptied, torn } if is_meta => {
+            Order::Reconcile {
+                epoch,
+                map,
+                lost_groups: abandoned,
+                suspect_slots,
+                emptied_slots,
+                torn_slots,
+            } if is_meta => {
                 let ranges = |runs: Vec<SlotRun>| {
                     runs.into_iter().map(|run| (run.first, run.last, run.group)).collect()
                 };
-                let losses = Losses {
-                    maybe_stale: ranges(suspect),
-                    emptied: ranges(emptied),
-                    partly_applied: ranges(torn),
+                let losses = LostSlots {
+                    maybe_stale: ranges(suspect_slots),
+                    emptied_slots: ranges(emptied_slots),
+                    partly_applied: ranges(torn_slots),
                 };
                 self.shard_master.reconcile(self.machine, map, epoch, &abandoned, losses);
             }
@@ -249,7 +263,7 @@ impl ApplyTarget<'_> {
         if !self.slots.may_begin_epoch(epoch) || self.group == META {
             return Err(ControlError::EpochMismatch { ordered: epoch, present });
         }
-        if !self.slots.is_done() {
+        if !self.slots.is_epoch_done() {
             return Err(ControlError::EpochUnfinished(present));
         }
         self.check_slot_states(gained, SlotState::Absent)?;

@@ -34,16 +34,15 @@ const WINDOW_MAX: u64 = 4 << 20;
 /// The size up to which a chunk counts as small, meaning that round trips dominate its cost.
 const SMALL_CHUNK_BYTES: usize = 4 << 10;
 
-/// The congestion window within which a leader sends chunks.
 #[derive(Debug, Default)]
 pub(super) struct CongestionWindow {
     /// Each slot's bytes in flight and their send time, which is `None` while the chunk waits for the slot's freeze.
-    chunks: BTreeMap<Slot, (u64, Option<Time>)>,
-    /// The sum of the bytes in `chunks`.
+    chunks_in_flight: BTreeMap<Slot, (u64, Option<Time>)>,
+    /// The sum of the bytes in `chunks_in_flight`.
     in_flight: u64,
     /// The bytes that may be in flight without counting against the minimum rate.
     size: u64,
-    /// When the window was last halved. Pieces that were in flight then do not halve it again.
+    /// When the window was last halved. Chunks that were in flight then do not halve it again.
     halved_at: Time,
     /// The fastest round trip to each new owner.
     min_round_trips: BTreeMap<GroupId, Micros>,
@@ -52,7 +51,7 @@ pub(super) struct CongestionWindow {
 }
 
 impl CongestionWindow {
-    /// Until when nothing more may be sent, unless an acknowledgement comes first.
+    /// Returns the time until which no slot chunk may be sent, unless an acknowledgement arrives first.
     pub(super) fn blocked_until(&self, now: Time) -> Option<Time> {
         if self.in_flight >= self.size.max(MIN_RATE_WINDOW_BYTES) {
             return Some(now + CREDIT_TIME_MAX);
@@ -65,10 +64,10 @@ impl CongestionWindow {
         self.next_send_at = now;
     }
 
-    /// Counts a slot's next chunk, unless it is counted already. A frozen slot cannot wait, so its chunk is counted
+    /// Charges a slot's next chunk to the congestion window, once. A frozen slot's chunk cannot wait, so it is charged
     /// before the freeze.
     pub(super) fn reserve(&mut self, now: Time, slot: Slot, bytes: u64) {
-        if self.chunks.contains_key(&slot) {
+        if self.chunks_in_flight.contains_key(&slot) {
             return;
         }
         if self.in_flight >= self.size {
@@ -77,14 +76,14 @@ impl CongestionWindow {
                 + Micros(bytes * 1_000_000 / BYTES_PER_SECOND_MIN);
         }
         self.in_flight += bytes;
-        self.chunks.insert(slot, (bytes, None));
+        self.chunks_in_flight.insert(slot, (bytes, None));
     }
 
     /// Records that a chunk is sent. A repeated chunk counts against the rate again.
     pub(super) fn record_sent(&mut self, now: Time, slot: Slot, bytes: u64) {
         let first_at = self.remove_in_flight(slot).map_or(now, |(_, sent_at)| sent_at);
         self.reserve(now, slot, bytes);
-        self.chunks.entry(slot).and_modify(|flight| flight.1 = Some(first_at));
+        self.chunks_in_flight.entry(slot).and_modify(|flight| flight.1 = Some(first_at));
     }
 
     /// Records that `taker` has logged the slot's latest chunk, and adjusts the window by the delay.
@@ -100,18 +99,18 @@ impl CongestionWindow {
         }
     }
 
-    /// Forgets the chunks of slots that no longer move, and those that are lost.
+    /// Stops tracking the chunks that have timed out, or whose slots are no longer migrating.
     pub(super) fn retain(&mut self, now: Time, moves: impl Fn(&Slot) -> bool) {
-        self.chunks.retain(|slot, (_, at)| {
+        self.chunks_in_flight.retain(|slot, (_, at)| {
             moves(slot) && at.is_none_or(|at| now < at + CHUNK_LOSS_TIMEOUT)
         });
-        self.in_flight = self.chunks.values().map(|flight| flight.0).sum();
+        self.in_flight = self.chunks_in_flight.values().map(|flight| flight.0).sum();
     }
 
     /// Stops counting a slot's chunk in flight. Returns its bytes and when it was sent.
     fn remove_in_flight(&mut self, slot: Slot) -> Option<(u64, Time)> {
-        let &(bytes, Some(sent_at)) = self.chunks.get(&slot)? else { return None };
-        self.chunks.remove(&slot);
+        let &(bytes, Some(sent_at)) = self.chunks_in_flight.get(&slot)? else { return None };
+        self.chunks_in_flight.remove(&slot);
         self.in_flight -= bytes;
         Some((bytes, sent_at))
     }
@@ -143,11 +142,11 @@ mod tests {
 
     use super::*;
 
-    const PIECE: u64 = 64 << 10;
+    const CHUNK_BYTES: u64 = 64 << 10;
 
     /// Sends for one second through a queue that drains `mib_per_s`. Returns the MiB sent, and the longest queueing
     /// delay in the last half second.
-    fn send_through(mib_per_s: u64, extra_delay: fn(Time) -> u64) -> (u64, Micros) {
+    fn simulate_link(mib_per_s: u64, extra_delay: fn(Time) -> u64) -> (u64, Micros) {
         let (mut pace, mut slots, mut flights) =
             (CongestionWindow::default(), Slot::all(), VecDeque::new());
         let (mut served_at, mut sent, mut longest) = (Time(0), 0, Micros(0));
@@ -157,9 +156,10 @@ mod tests {
             }
             while pace.blocked_until(now).is_none() {
                 let slot = slots.next().unwrap();
-                pace.record_sent(now, slot, PIECE);
-                sent += PIECE;
-                served_at = served_at.max(now) + Micros(PIECE * 1_000_000 / (mib_per_s << 20));
+                pace.record_sent(now, slot, CHUNK_BYTES);
+                sent += CHUNK_BYTES;
+                served_at =
+                    served_at.max(now) + Micros(CHUNK_BYTES * 1_000_000 / (mib_per_s << 20));
                 flights.push_back((served_at + Micros(500 + extra_delay(now)), slot));
                 if now.0 > 500_000 {
                     longest = longest.max(served_at.since(now));
@@ -172,20 +172,20 @@ mod tests {
     #[test]
     fn a_move_uses_what_is_free_and_keeps_queues_short() {
         for capacity in [100, 500] {
-            let (sent, longest) = send_through(capacity, |_| 0);
+            let (sent, longest) = simulate_link(capacity, |_| 0);
             assert!(sent > capacity * 2 / 3 && longest.0 < 5_000, "{sent} MiB, {longest:?}");
         }
     }
 
     #[test]
     fn no_long_queue_forms_before_a_link_that_is_slower_than_the_minimum_rate() {
-        let (sent, longest) = send_through(4, |_| 0);
+        let (sent, longest) = simulate_link(4, |_| 0);
         assert!(sent == 4 && longest < Micros::from_millis(100), "{sent} MiB, {longest:?}");
     }
 
     #[test]
     fn delays_slow_a_move_to_the_minimum_rate() {
-        let (sent, _) = send_through(500, |now| if now.0 > 10_000 { 20_000 } else { 0 });
+        let (sent, _) = simulate_link(500, |now| if now.0 > 10_000 { 20_000 } else { 0 });
         assert!((16..20).contains(&sent), "{sent} MiB");
     }
 }

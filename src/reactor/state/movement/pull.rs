@@ -5,13 +5,13 @@ use sunstar_base::{GroupId, Index, Micros, Time};
 use sunstar_kv::Import;
 
 use super::effects::MoveEffects;
-use super::room::{Budget, INITIAL_MAX};
+use super::room::{Budget, INITIAL_RESERVATION_MAX};
 use super::source::SourceGroup;
 use super::view::View;
 use crate::planted::{PlantedBug, is_planted};
 
 /// How long a leader waits for a control entry to be applied, or for capacity, before it checks again.
-pub(super) const RETRY_AFTER: Micros = Micros::from_millis(100);
+pub(super) const RECHECK_DELAY: Micros = Micros::from_millis(100);
 
 /// The backoff between requests for a slot that the source has queued. These retries only matter if the source has lost
 /// its queue and its offers are lost too.
@@ -21,12 +21,11 @@ const QUEUED_BACKOFF: Backoff = Backoff::from_millis(4_000, 16_000);
 const PROBES_BEFORE_LOOKUP: u32 = 3;
 
 /// How long a chunk may be overdue before its fetch is dropped in favour of other slots.
-const YIELD_AFTER: Micros = Micros::from_secs(1);
+const OVERDUE_FETCH_TIMEOUT: Micros = Micros::from_secs(1);
 
 /// How often a logged chunk may be rejected by the state machine before the import restarts.
 const REJECTED_CHUNKS_MAX: u32 = 5;
 
-/// A slot being fetched.
 #[derive(Debug, Default)]
 pub(super) struct SlotFetch {
     /// The group that has the slot.
@@ -58,12 +57,9 @@ pub(super) struct SlotFetch {
     unapplied_bytes: u64,
 }
 
-/// The next step in fetching a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FetchStep {
-    /// Nothing is to be done now.
     Wait,
-    /// Request the next chunk.
     RequestChunk {
         /// Whether the source group is silent, so that the request goes by all paths.
         by_all_paths: bool,
@@ -86,7 +82,6 @@ impl SlotFetch {
         self.reserved_bytes + self.unapplied_bytes
     }
 
-    /// Returns the bytes of capacity that the slot is waiting for.
     pub(super) const fn shortfall(&self) -> u64 {
         self.shortfall
     }
@@ -98,7 +93,7 @@ impl SlotFetch {
 
     /// Whether the fetch has been overdue long enough to be dropped in favour of other slots.
     pub(super) fn should_yield(&self, now: Time) -> bool {
-        self.overdue_at.is_some_and(|at| now >= at + YIELD_AFTER)
+        self.overdue_at.is_some_and(|at| now >= at + OVERDUE_FETCH_TIMEOUT)
     }
 
     /// Records that the source group has queued the request for the first chunk.
@@ -150,7 +145,7 @@ impl SlotFetch {
         self.expected_bytes = self.expected_bytes.saturating_sub(bytes);
         let kept = self
             .reserved_bytes
-            .min(self.expected_bytes.max(INITIAL_MAX))
+            .min(self.expected_bytes.max(INITIAL_RESERVATION_MAX))
             .saturating_sub(unforeseen);
         (self.reserved_bytes, self.unapplied_bytes) = (kept, self.reserved_bytes - kept);
         true
@@ -175,7 +170,7 @@ impl SlotFetch {
         let is_urgent = self.is_frozen && !is_planted(PlantedBug::FrozenAwaitsMemory);
         if !is_urgent && (!has_room || view.resources.disk_full) {
             // Poll for capacity. The fetch is also retried whenever any chunk arrives.
-            effects.wake(now + RETRY_AFTER);
+            effects.wake(now + RECHECK_DELAY);
             return FetchStep::Wait;
         }
         let place = (arrival.id, arrival.next);
@@ -187,8 +182,8 @@ impl SlotFetch {
         } else if now < due {
             effects.wake(due);
             return FetchStep::Wait;
-        } else if self.is_received && view.in_flight {
-            effects.wake(now + RETRY_AFTER);
+        } else if self.is_received && view.is_changing {
+            effects.wake(now + RECHECK_DELAY);
             return FetchStep::Wait;
         } else if self.is_received {
             self.rejections += 1;
@@ -224,7 +219,7 @@ impl SlotFetch {
         }
     }
 
-    /// How long the last request is waited for.
+    /// Returns the timeout of the last chunk request.
     fn timeout(&self, source: &SourceGroup) -> Micros {
         let repeats = self.tries.saturating_sub(1);
         if self.is_queued { QUEUED_BACKOFF.after(repeats) } else { source.timeout(repeats) }

@@ -46,10 +46,10 @@ impl ProgressReporter {
             return effects.wake(due);
         }
         let count = |slots: usize| u32::try_from(slots).expect("there are SLOT_COUNT slots");
-        let (epoch, members_epoch, arriving, leaving) = present;
-        let (arriving, leaving) = (count(arriving), count(leaving));
+        let (epoch, members_epoch, incoming, outgoing) = present;
+        let (incoming, outgoing) = (count(incoming), count(outgoing));
         let group = view.group;
-        let message = Message::Progress { group, epoch, members_epoch, arriving, leaving };
+        let message = Message::Progress { group, epoch, members_epoch, incoming, outgoing };
         effects.send(META, &message);
         self.last_sent = Some((present, now));
         self.repeats_left -= 1;
@@ -60,6 +60,6 @@ impl ProgressReporter {
 }
 
 pub(crate) fn progress_of(slots: &GroupState) -> Progress {
-    let (arriving, leaving) = (slots.arriving().len(), slots.leaving().len());
+    let (arriving, leaving) = (slots.arriving_slots().len(), slots.leaving_slots().len());
     (slots.epoch(), slots.members_epoch(), arriving, leaving)
 }

@@ -14,11 +14,9 @@ const PER_SLOT_LOG_DIVISOR: u64 = 2;
 /// The number of slots that should be able to hold an initial reservation at the same time. Most slots are small.
 const CONCURRENT_SLOTS: u64 = 64;
 
-/// The upper bound on an incoming slot's initial reservation.
-pub(super) const INITIAL_MAX: u64 = 16 << 10;
+pub(super) const INITIAL_RESERVATION_MAX: u64 = 16 << 10;
 
-/// The lower bound on an incoming slot's initial reservation.
-const INITIAL_BYTES_MIN: u64 = 256;
+const INITIAL_RESERVATION_MIN: u64 = 256;
 
 /// The bytes of memory and log space that can still be reserved for incoming slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,18 +35,17 @@ impl Budget {
     pub(crate) const fn new(memory: u64, segment: u64) -> Self {
         let log = segment / IMPORT_LOG_SPACE_DIVISOR;
         let first = log / CONCURRENT_SLOTS;
-        let first = if first > INITIAL_MAX { INITIAL_MAX } else { first };
-        let first = if first < INITIAL_BYTES_MIN { INITIAL_BYTES_MIN } else { first };
+        let first = if first > INITIAL_RESERVATION_MAX { INITIAL_RESERVATION_MAX } else { first };
+        let first = if first < INITIAL_RESERVATION_MIN { INITIAL_RESERVATION_MIN } else { first };
         Self { memory, log, log_per_slot: log / PER_SLOT_LOG_DIVISOR, initial_bytes: first }
     }
 
-    /// Returns the initial reservation of every incoming slot.
     pub(super) const fn initial_bytes(&self) -> u64 {
         self.initial_bytes
     }
 
     /// Returns how many more imports can start while leaving enough log space for one large slot.
-    pub(super) fn spare_slots(&self) -> usize {
+    pub(super) fn available_imports(&self) -> usize {
         let slots = self.log.saturating_sub(self.log_per_slot) / self.initial_bytes.max(1);
         usize::try_from(slots).unwrap_or(usize::MAX)
     }

@@ -12,7 +12,6 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_600);
 /// The responsiveness of a group from which slots are being fetched.
 #[derive(Debug, Default)]
 pub(super) struct SourceGroup {
-    /// When the last message from the source group's leader arrived.
     last_message_at: Time,
     /// The number of probes sent since `last_message_at`, and when the next may be sent.
     probes: u32,
@@ -26,7 +25,6 @@ impl SourceGroup {
         (self.last_message_at, self.probes, self.probe_at) = (now, 0, now);
     }
 
-    /// Records the response time of a chunk request.
     pub(super) fn record_latency(&mut self, took: Micros) {
         self.answer_time = took.max(Micros(self.answer_time.0 - self.answer_time.0 / 8));
     }

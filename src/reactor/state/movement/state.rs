@@ -25,16 +25,16 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::SlotAssignment;
 
 use super::halt::Halt;
-use super::legs::{Moves, SlotMove, StateError, array};
+use super::legs::{Moves, SlotMove, StateError, read_array};
 use crate::planted::{PlantedBug, is_planted};
 
 /// The format number and header size of the encoded state of a group that has gone through every epoch in order.
-const FIRST_FORMAT: u32 = 1;
-const FIRST_HEADER_BYTES: usize = 28;
+const FORMAT_V1: u32 = 1;
+const HEADER_BYTES_V1: usize = 28;
 
 /// The format number and header size of the encoded state once the group has adopted a map directly.
-const FORMAT: u32 = 2;
-const HEADER_BYTES: usize = 40;
+const FORMAT_V2: u32 = 2;
+const HEADER_BYTES_V2: usize = 40;
 
 /// The source of slots that had no owner: group 0, which serves none.
 pub(crate) const NO_GROUP: GroupId = META;
@@ -54,7 +54,7 @@ pub(super) enum Verdict {
 
 /// A group's epoch, and the slots that it is gaining and losing.
 ///
-/// The fields up to `halt` are replicated. `arriving` and `leaving` follow from them and from the
+/// The fields up to `halt` are replicated. `arriving` and `leaving_slots` follow from them and from the
 /// states of the slots, and say what is left to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupState {
@@ -76,10 +76,10 @@ pub(crate) struct GroupState {
     /// The groups declared lost by a forced recovery under a version without reconciliation, until it is logged again
     /// under a newer one. The older format cannot store this, so snapshots omit it.
     legacy_recovery: Option<Vec<GroupId>>,
-    /// Slots gained that are not served yet.
-    arriving: BTreeSet<Slot>,
-    /// Slots lost that are not dropped yet.
-    leaving: BTreeSet<Slot>,
+    /// The slots that are migrating into this group and are not served here yet.
+    importing: BTreeSet<Slot>,
+    /// The slots that are migrating out of this group and are not deleted here yet.
+    leaving_slots: BTreeSet<Slot>,
     /// Counts changes since the process started, so that a leader can tell whether there was one.
     change_count: u64,
 }
@@ -115,7 +115,7 @@ impl GroupState {
 
     /// Whether the group was force-recovered and its slots are not reassigned yet, so that it serves nothing.
     pub(crate) fn is_fenced(&self) -> bool {
-        self.halt.as_ref().is_some_and(|halt| halt.is_recovered)
+        self.halt.as_ref().is_some_and(|halt| halt.may_lack_data)
     }
 
     pub(crate) const fn halt(&self) -> Option<&Halt> {
@@ -151,7 +151,6 @@ impl GroupState {
             Self { epoch, sequential_epoch: epoch, members_epoch, change_count, ..Self::default() };
     }
 
-    /// Whether the group may begin `epoch` next.
     pub(super) fn may_begin_epoch(&self, epoch: u64) -> bool {
         let is_next = !self.has_adopted() && self.epoch.checked_add(1) == Some(epoch);
         !self.has_begun() && epoch > 0 || is_next
@@ -172,23 +171,22 @@ impl GroupState {
         self.members_epoch
     }
 
-    /// Slots gained that are not served yet.
-    pub(crate) const fn arriving(&self) -> &BTreeSet<Slot> {
-        &self.arriving
+    /// Returns the slots that are migrating into this group and are not served here yet.
+    pub(crate) const fn arriving_slots(&self) -> &BTreeSet<Slot> {
+        &self.importing
     }
 
-    /// Slots lost that are not dropped yet.
-    pub(crate) const fn leaving(&self) -> &BTreeSet<Slot> {
-        &self.leaving
+    /// Returns the slots that are migrating out of this group and are not deleted here yet.
+    pub(crate) const fn leaving_slots(&self) -> &BTreeSet<Slot> {
+        &self.leaving_slots
     }
 
-    /// Whether slots are still arriving or leaving in this epoch.
     pub(crate) fn has_moving_slots(&self) -> bool {
-        !self.arriving.is_empty() || !self.leaving.is_empty()
+        !self.importing.is_empty() || !self.leaving_slots.is_empty()
     }
 
     /// Whether the next epoch may begin.
-    pub(super) fn is_done(&self) -> bool {
+    pub(super) fn is_epoch_done(&self) -> bool {
         !self.has_moving_slots() || is_planted(PlantedBug::EpochBeginsTooSoon)
     }
 
@@ -203,19 +201,17 @@ impl GroupState {
         self.change_count = other.change_count;
     }
 
-    /// Returns the source group of a slot that this group gains in the current epoch.
     pub(super) fn source_of(&self, slot: Slot) -> Option<GroupId> {
         self.gained_slots.get(slot).map(|leg| leg.group)
     }
 
-    /// Returns the destination group of a slot that this group loses in the current epoch.
     pub(super) fn target_of(&self, slot: Slot) -> Option<GroupId> {
         self.lost_slots.get(slot).map(|leg| leg.group)
     }
 
     /// The epoch since which the group awaits `slot`, if it does.
     pub(super) fn awaited_since_epoch(&self, slot: Slot) -> Option<u64> {
-        self.gained_slots.get(slot).filter(|_| self.arriving.contains(&slot)).map(|leg| leg.epoch)
+        self.gained_slots.get(slot).filter(|_| self.importing.contains(&slot)).map(|leg| leg.epoch)
     }
 
     /// Whether the group accepts chunks of `slot` that were sent for the move of epoch `number`.
@@ -249,7 +245,7 @@ impl GroupState {
 
     /// Returns the group to redirect to for a slot that this group, `group`, does not serve; 0 if that is not known.
     pub(crate) fn redirect_target(&self, group: GroupId, slot: Slot, map: &ShardMap) -> GroupId {
-        let source = self.source_of(slot).filter(|_| self.arriving.contains(&slot));
+        let source = self.source_of(slot).filter(|_| self.importing.contains(&slot));
         if self.has_adopted() {
             // Freeze epochs rise with each move, so following destinations ends at the slot's holder. A group that
             // never had the slot redirects through the map's former owners to one that had it.
@@ -262,13 +258,13 @@ impl GroupState {
             return known.or_else(|| map.owner_before(slot, group)).or(owner).unwrap_or(NO_GROUP);
         }
         // Once the slot is dropped here, its destination may be outdated: the slot may have moved on, or be moving back.
-        let leaves = self.leaving.contains(&slot) || map.epoch < self.epoch;
+        let leaves = self.leaving_slots.contains(&slot) || map.epoch < self.epoch;
         let target = || self.target_of(slot).filter(|_| leaves);
         let owner = || map.redirect_target(slot, group, self.epoch);
         source.or_else(target).or_else(owner).unwrap_or(NO_GROUP)
     }
 
-    /// Begins the next epoch. Nothing may be left to do of the one before.
+    /// Advances to the next shard map epoch. All slot moves of the previous epoch must be finished.
     pub(super) fn begin_epoch(&mut self, epoch: u64, gained: &[SlotRun], lost: &[SlotRun]) {
         assert!(!self.has_moving_slots(), "epoch {} has more to do", self.epoch);
         if !self.has_begun() {
@@ -315,13 +311,12 @@ impl GroupState {
         self.change_count += 1;
     }
 
-    /// Notes that a frozen slot is served again. Its next freeze is numbered by the epoch that the
-    /// group is in then.
+    /// Records that a slot frozen for migration is served again. Its next freeze gets the epoch current at that time.
     pub(super) fn thaw(&mut self, slot: Slot) {
         self.past_freezes = self.past_freezes.iter().filter(|(other, _)| *other != slot).collect();
     }
 
-    /// Records that the group has the members of `epoch`. Returns whether that is new.
+    /// Records that the group has completed the membership change of `epoch`. Returns whether the state changed.
     pub(super) fn set_members_epoch(&mut self, epoch: u64) -> bool {
         let news = epoch > self.members_epoch;
         if news {
@@ -336,34 +331,34 @@ impl GroupState {
         self.change_count += 1;
     }
 
-    /// Updates `arriving` and `leaving` after the state of `slot` may have changed.
+    /// Updates `arriving` and `leaving_slots` after the state of `slot` may have changed.
     pub(super) fn refresh_slot(&mut self, slot: Slot, machine: &Machine) {
         let state = machine.slot_state(slot);
         let arrives = self.source_of(slot).is_some() && state != SlotState::Served;
         let leaves = self.target_of(slot).is_some() && state != SlotState::Absent;
-        set_contains(&mut self.arriving, slot, arrives);
-        set_contains(&mut self.leaving, slot, leaves);
+        set_contains(&mut self.importing, slot, arrives);
+        set_contains(&mut self.leaving_slots, slot, leaves);
         self.change_count += 1;
     }
 
-    /// Recomputes `arriving` and `leaving`, after an epoch has begun or the state was decoded.
+    /// Recomputes `arriving` and `leaving_slots`, after an epoch has begun or the state was decoded.
     pub(super) fn refresh_all_slots(&mut self, machine: &Machine) {
         let other_than = |legs: &Moves, done| {
             let slots = legs.iter().map(|(slot, _)| slot);
             slots.filter(|&slot| machine.slot_state(slot) != done).collect()
         };
-        self.arriving = other_than(&self.gained_slots, SlotState::Served);
-        self.leaving = other_than(&self.lost_slots, SlotState::Absent);
+        self.importing = other_than(&self.gained_slots, SlotState::Served);
+        self.leaving_slots = other_than(&self.lost_slots, SlotState::Absent);
     }
 
     /// Encodes the replicated fields for storage in the state machine.
     pub(crate) fn encode(&self) -> Bytes {
         let has_adopted = self.has_adopted();
-        let mut out = Vec::with_capacity(HEADER_BYTES);
+        let mut out = Vec::with_capacity(HEADER_BYTES_V2);
         if let Some(halt) = &self.halt {
             halt.encode(&mut out);
         }
-        out.extend_from_slice(&if has_adopted { FORMAT } else { FIRST_FORMAT }.to_le_bytes());
+        out.extend_from_slice(&if has_adopted { FORMAT_V2 } else { FORMAT_V1 }.to_le_bytes());
         out.extend_from_slice(&self.epoch.to_le_bytes());
         out.extend_from_slice(&self.members_epoch.to_le_bytes());
         out.extend_from_slice(&self.gained_slots.count().to_le_bytes());
@@ -383,18 +378,19 @@ impl GroupState {
         if annex.is_empty() {
             return Ok(Self::default());
         }
-        let wrong = StateError::Length(annex.len());
+        let wrong = StateError::WrongLength(annex.len());
         let (has_adopted, header_bytes) =
             match annex.first_chunk().map(|it| u32::from_le_bytes(*it)) {
-                Some(FIRST_FORMAT) => (false, FIRST_HEADER_BYTES),
-                Some(FORMAT) => (true, HEADER_BYTES),
-                Some(format) => return Err(StateError::Format(format)),
+                Some(FORMAT_V1) => (false, HEADER_BYTES_V1),
+                Some(FORMAT_V2) => (true, HEADER_BYTES_V2),
+                Some(format) => return Err(StateError::UnknownFormat(format)),
                 None => return Err(wrong),
             };
         let (header, runs) = annex.split_at_checked(header_bytes).ok_or(wrong)?;
-        let word = |at| u64::from_le_bytes(array(header, at));
-        let bytes =
-            |at| u32::from_le_bytes(array(header, at)) as usize * Moves::run_bytes(has_adopted);
+        let word = |at| u64::from_le_bytes(read_array(header, at));
+        let bytes = |at| {
+            u32::from_le_bytes(read_array(header, at)) as usize * Moves::run_bytes(has_adopted)
+        };
         let (gained, runs) = runs.split_at_checked(bytes(20)).ok_or(wrong)?;
         let (lost, gone) = runs.split_at_checked(bytes(24)).ok_or(wrong)?;
         let epoch = word(4);
@@ -416,7 +412,6 @@ impl GroupState {
     }
 }
 
-/// Iterates over all slots in `runs`.
 pub(crate) fn slots_of(runs: &[SlotRun]) -> impl Iterator<Item = Slot> {
     runs.iter().flat_map(|run| run.first..=run.last).filter_map(Slot::new)
 }

@@ -30,7 +30,7 @@ pub(super) struct ExportQueue {
     /// The keys of `waiting`, in the order of their first requests.
     order: VecDeque<GroupId>,
     waiting: BTreeMap<GroupId, BTreeSet<Slot>>,
-    /// The time of each grant that has not been used yet.
+    /// When each queued slot was granted an export that its destination has not used yet.
     granted: BTreeMap<Slot, Time>,
 }
 

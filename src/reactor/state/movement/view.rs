@@ -13,7 +13,7 @@ pub(crate) struct View<'a> {
     pub machine: &'a Machine,
     pub slots: &'a GroupState,
     /// Whether control entries are queued or unapplied, so that the state is about to change.
-    pub in_flight: bool,
+    pub is_changing: bool,
     /// The capacity and settings that the core provides for the group's slot moves.
     pub resources: MoveResources,
 }
@@ -28,9 +28,9 @@ pub(crate) struct MoveResources {
     /// Whether copy-on-write images hold so much memory that exports must be sent without rate limiting.
     pub has_image_pressure: bool,
     /// The approximate chunk size in bytes. A slot is frozen once no more than this is left to send.
-    pub piece_bytes: usize,
+    pub chunk_bytes: usize,
     /// The group's log time.
-    pub time: WallTime,
+    pub log_time: WallTime,
     /// The epoch of the map that drives slot migration on this core.
     pub map_epoch: u64,
     /// The version that is in force in the cluster.

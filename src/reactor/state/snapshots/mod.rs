@@ -22,32 +22,29 @@ use crate::effects::{Effects, SnapshotWrite};
 use crate::peers::Peers;
 use crate::planted::{PlantedBug, is_planted};
 
-/// How long after the disk had no room for a snapshot the next may be begun.
+/// The delay before the next snapshot after one has failed on a full disk.
 const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);
 
-/// The snapshot that one replica is receiving, if any.
 #[derive(Default)]
 pub(crate) struct IncomingSnapshot {
-    pub receiving: Option<Box<SnapshotReceiver>>,
+    pub receiver: Option<Box<SnapshotReceiver>>,
 }
 
 impl IncomingSnapshot {
     pub(crate) fn is_active(&self) -> bool {
-        self.receiving.is_some()
+        self.receiver.is_some()
     }
 
-    /// The bytes of memory that the incoming snapshot takes.
     pub(crate) fn bytes(&self) -> u64 {
-        self.receiving.as_deref().map_or(0, SnapshotReceiver::memory_bytes)
+        self.receiver.as_deref().map_or(0, SnapshotReceiver::memory_bytes)
     }
 }
 
-/// The snapshots that the core is writing, sending and restoring.
 #[derive(Default)]
 pub(crate) struct Snapshots {
-    pub writing: Option<WriteJob>,
-    /// Whether the previous chunk of `writing` is on disk, so that the next one is due.
-    pub piece_due: bool,
+    pub write_job: Option<WriteJob>,
+    /// Whether the previous chunk of `write_job` is on disk, so that the next one is due.
+    pub is_chunk_due: bool,
     /// Until when the rate limit delays the next chunk of the snapshot being written.
     resume_at: Option<Time>,
     /// The earliest time of the next snapshot, after the disk had no room for the last one.
@@ -55,7 +52,7 @@ pub(crate) struct Snapshots {
     /// Received states that wait for their turn to be written.
     installs: VecDeque<(GroupId, SnapshotMeta, Install)>,
     /// The groups whose received chunks wait to be restored, each once, served in turn.
-    pub restoring: VecDeque<GroupId>,
+    pub restore_queue: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
     pub outgoing: OutgoingSnapshots,
     /// Groups whose snapshot files are to be removed.
@@ -67,13 +64,12 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     /// Returns when snapshots next have work to do: immediately while received chunks wait to be restored.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if !self.restoring.is_empty() {
+        if !self.restore_queue.is_empty() {
             return Some(Time(0));
         }
         self.outgoing.deadline().into_iter().chain(self.paused_until).chain(self.resume_at).min()
     }
 
-    /// Sends the next snapshot chunks to followers.
     pub(crate) fn send(&mut self, now: Time, peers: &mut Peers) {
         self.outgoing.send(now, peers);
     }
@@ -100,7 +96,6 @@ impl Snapshots {
         self.removals.extend_from_slice(groups);
     }
 
-    /// Moves the pending removals of snapshot files to `effects`.
     pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
         effects.snapshot_removals.append(&mut self.removals);
     }
@@ -109,38 +104,36 @@ impl Snapshots {
         self.finished_count
     }
 
-    /// Queues a received state to be written and installed.
     pub(crate) fn queue_install(&mut self, group: GroupId, meta: SnapshotMeta, install: Install) {
         self.installs.push_back((group, meta, install));
     }
 
     /// Whether a snapshot of `group` is being written, or queued for that.
     pub(crate) fn is_writing(&self, group: GroupId) -> bool {
-        self.writing.as_ref().is_some_and(|making| making.group == group)
+        self.write_job.as_ref().is_some_and(|making| making.group == group)
             || self.installs.iter().any(|install| install.0 == group)
     }
 
-    /// Whether a snapshot may be begun: none is being written, and the disk may have room.
+    /// Whether a snapshot write may start: none is running, and the backoff after a full disk is over.
     pub(crate) fn can_start_write(&mut self, now: Time) -> bool {
         self.paused_until.take_if(|until| *until <= now);
-        self.writing.is_none() && self.paused_until.is_none()
+        self.write_job.is_none() && self.paused_until.is_none()
     }
 
     /// The most bytes of state that the snapshots being written or sent may hold, if all of it is
     /// overwritten meanwhile.
     pub(crate) fn frozen_bytes(&self) -> u64 {
-        let making = self.writing.as_ref().map_or(0, |making| making.stream.frozen_bytes());
+        let making = self.write_job.as_ref().map_or(0, |making| making.stream.frozen_bytes());
         making + self.outgoing.frozen_bytes()
     }
 
     /// Whether snapshots are being written or sent.
     pub(crate) fn has_images(&self) -> bool {
-        self.writing.is_some() || !self.outgoing.is_empty()
+        self.write_job.is_some() || !self.outgoing.is_empty()
     }
 
-    /// Measures these `pages` of the snapshots being written or sent, and adds what each costs to
-    /// `costs`.
-    pub(crate) fn measure<'a>(
+    /// Appends to `costs` the copy-on-write memory of each snapshot being written or sent, remeasuring `pages`.
+    pub(crate) fn measure_image_costs<'a>(
         &mut self,
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
@@ -148,25 +141,24 @@ impl Snapshots {
         costs: &mut Vec<Cost>,
     ) {
         // A received state is not measured, because nothing writes to it.
-        if let Some(WriteJob { group, purpose: Purpose::Compaction, stream, .. }) =
-            &mut self.writing
+        if let Some(WriteJob { group, purpose: WritePurpose::Compaction, stream, .. }) =
+            &mut self.write_job
         {
             let (bytes, bytes_max) = (stream.measure(state(*group), pages), stream.frozen_bytes());
             // This image is never dropped: the log cannot be compacted without it, and the disk write always progresses.
             costs.push(Cost {
                 group: *group,
-                holder: ImageUse::Disk,
+                used_for: ImageUse::Disk,
                 bytes,
                 bytes_max,
                 is_pinned: true,
             });
         }
-        self.outgoing.measure(now, state, pages, costs);
+        self.outgoing.measure_image_costs(now, state, pages, costs);
     }
 
-    /// Whether a snapshot is being written.
     pub(crate) fn is_writing_any(&self) -> bool {
-        self.writing.is_some()
+        self.write_job.is_some()
     }
 
     /// The received state that has waited longest to be written.
@@ -174,29 +166,28 @@ impl Snapshots {
         self.installs.pop_front()
     }
 
-    /// Limits the write rate of the snapshot being written to `pace`.
     pub(crate) fn slow_down(&mut self, pace: SnapshotThrottle) {
-        self.writing.iter_mut().for_each(|making| making.pace = Some(pace));
+        self.write_job.iter_mut().for_each(|making| making.throttle = Some(pace));
     }
 
     /// Returns whether the rate limit delays the next chunk. `logged` is the bytes logged since startup. The limit is
     /// lifted if the snapshot `is_urgent`, or if a received snapshot waits behind it.
     pub(crate) fn throttle(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
-        self.resume_at = self.writing.as_mut().filter(|_| self.piece_due).and_then(|making| {
-            making.pace.take_if(|_| is_urgent || !self.installs.is_empty());
-            Some(making.pace?.next_write_at(making.offset, logged)).filter(|&due| now < due)
+        self.resume_at = self.write_job.as_mut().filter(|_| self.is_chunk_due).and_then(|making| {
+            making.throttle.take_if(|_| is_urgent || !self.installs.is_empty());
+            Some(making.throttle?.next_write_at(making.offset, logged)).filter(|&due| now < due)
         });
         self.resume_at.is_some()
     }
 
     /// Hands the next chunk of the snapshot being written to the disk, once the one before is written.
-    pub(crate) fn write_due_piece(&mut self, effects: &mut Effects) {
-        let Some(making) = self.writing.as_mut().filter(|_| self.piece_due) else { return };
-        self.piece_due = false;
-        let (bytes, last) = making.stream.next_piece();
+    pub(crate) fn write_due_chunk(&mut self, effects: &mut Effects) {
+        let Some(making) = self.write_job.as_mut().filter(|_| self.is_chunk_due) else { return };
+        self.is_chunk_due = false;
+        let (bytes, last) = making.stream.next_chunk();
         let offset = making.offset;
         making.offset += bytes.len() as u64;
-        making.ended = last;
+        making.at_end = last;
         effects.snapshot_writes.push(SnapshotWrite {
             snapshot: making.number,
             group: making.group,
@@ -208,18 +199,19 @@ impl Snapshots {
     }
 
     /// Records that a chunk was written. Returns the snapshot once it is whole and durable.
-    pub(crate) fn piece_written(&mut self, number: u64) -> Option<WriteJob> {
-        let ended = |making: &WriteJob| making.ended || is_planted(PlantedBug::SnapshotDoneTooSoon);
-        let making = self.writing.take_if(|making| making.number == number && ended(making));
+    pub(crate) fn chunk_written(&mut self, number: u64) -> Option<WriteJob> {
+        let ended =
+            |making: &WriteJob| making.at_end || is_planted(PlantedBug::SnapshotDoneTooSoon);
+        let making = self.write_job.take_if(|making| making.number == number && ended(making));
         self.finished_count += u64::from(making.is_some());
-        self.piece_due = self.writing.as_ref().is_some_and(|making| making.number == number);
+        self.is_chunk_due = self.write_job.as_ref().is_some_and(|making| making.number == number);
         making
     }
 
-    /// Records that a chunk found no room on the disk. Returns the snapshot, which is given up.
-    pub(crate) fn piece_failed(&mut self, now: Time, number: u64) -> Option<WriteJob> {
-        let making = self.writing.take_if(|making| making.number == number)?;
-        self.piece_due = false;
+    /// Records that writing a chunk failed on a full disk. Returns the aborted snapshot job.
+    pub(crate) fn chunk_failed(&mut self, now: Time, number: u64) -> Option<WriteJob> {
+        let making = self.write_job.take_if(|making| making.number == number)?;
+        self.is_chunk_due = false;
         self.paused_until = Some(now + SNAPSHOT_RETRY_AFTER);
         Some(making)
     }
@@ -229,17 +221,16 @@ impl Snapshots {
 pub(crate) struct WriteJob {
     pub number: u64,
     pub group: GroupId,
-    pub purpose: Purpose,
+    pub purpose: WritePurpose,
     pub stream: SnapshotStream,
     pub offset: u64,
-    /// Whether the last chunk was handed out.
-    pub ended: bool,
+    /// Whether the write of the snapshot's last chunk has been issued.
+    pub at_end: bool,
     /// The rate limit of this snapshot's writes; `None` for full speed.
-    pub pace: Option<SnapshotThrottle>,
+    pub throttle: Option<SnapshotThrottle>,
 }
 
-/// Why a snapshot is written to this node's disk.
-pub(crate) enum Purpose {
+pub(crate) enum WritePurpose {
     /// The snapshot compacts the log, so that segments can be freed.
     Compaction,
     /// The snapshot was received to replace the replica's lagging or diverged state.
@@ -254,6 +245,6 @@ pub(crate) struct Install {
     /// The bytes of the transfer, which are acknowledged when the state is installed.
     pub bytes: u64,
     pub machine: Machine,
-    /// For a group with several lanes: where the state stands in each lane's log.
+    /// For a group with several lanes: the received state's position in each lane's log.
     pub lane_positions: Option<Cut>,
 }

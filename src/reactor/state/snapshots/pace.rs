@@ -1,7 +1,7 @@
 //! Rate-limits the snapshots that only serve to compact the log.
 //!
-//! At full speed it would fill the disk's queue, and each write of the log would wait there. But it need only free the log
-//! faster than that grows. Scylla paces its compactions by their backlog for the same reason.
+//! At full speed a snapshot would fill the disk's queue, and each write of the log would wait there. But it need only
+//! free the log faster than that grows. Scylla paces its compactions by their backlog for the same reason.
 
 use sunstar_base::{Micros, Time};
 

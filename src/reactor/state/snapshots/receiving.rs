@@ -17,11 +17,11 @@ pub(crate) struct SnapshotReceiver {
     pub queued_chunks: VecDeque<Vec<u8>>,
     /// Restores the state from the chunks.
     pub loader: Loader,
-    /// Bytes of all pieces restored.
+    /// The total bytes of the snapshot chunks restored so far.
     pub restored_bytes: u64,
     /// The bytes of all chunks that have arrived, except the snapshot's last chunk.
     next_offset: u64,
-    /// Whether the last piece arrived.
+    /// Whether the snapshot's last chunk has arrived.
     pub has_last_chunk: bool,
     /// The bytes of the restored state while it waits to be installed.
     pub state_bytes: u64,
@@ -36,7 +36,6 @@ pub(crate) struct Sender {
     pub transfer: u64,
 }
 
-/// The result of receiving a snapshot chunk.
 pub(crate) enum ChunkResult {
     /// The chunk was the next one, and waits to be restored.
     Queued,
@@ -60,7 +59,6 @@ impl SnapshotReceiver {
         }
     }
 
-    /// The bytes of memory that the chunks and the restored state take.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let arrived: usize = self.queued_chunks.iter().map(Vec::len).sum();
         arrived as u64 + self.loader.state_bytes() + self.state_bytes
@@ -76,15 +74,15 @@ impl SnapshotReceiver {
             return ChunkResult::Rejected;
         }
         self.queued_chunks.push_back(chunk.data.to_vec());
-        self.has_last_chunk = chunk.last;
-        if !chunk.last {
+        self.has_last_chunk = chunk.is_last;
+        if !chunk.is_last {
             self.next_offset = end;
         }
         ChunkResult::Queued
     }
 
     /// Restores the next chunk. Returns how long it was, if there was one.
-    pub(crate) fn restore_piece(&mut self) -> Option<usize> {
+    pub(crate) fn restore_chunk(&mut self) -> Option<usize> {
         let piece = self.queued_chunks.pop_front()?;
         self.loader.feed(&piece);
         self.restored_bytes += piece.len() as u64;

@@ -29,7 +29,6 @@ use crate::messages::chunk::ChunkAck;
 use crate::peers::Peers;
 use crate::state::memory::cost::{Cost, IDLE_TIMEOUT, ImageUse};
 
-/// The maximum number of concurrent snapshot transfers from one core.
 const TRANSFERS_MAX: usize = 8;
 
 /// The approximate snapshot bytes sent per event-loop turn: a fraction of a millisecond of work.
@@ -39,7 +38,7 @@ const BYTES_PER_TURN: usize = PIECE_BYTES;
 const WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=4 * PIECE_BYTES as u64;
 
 /// The fewest chunks that fill a window, so that the link is busy while one is acknowledged.
-const WINDOW_PIECES_MIN: usize = 4;
+const WINDOW_CHUNKS_MIN: usize = 4;
 
 /// The time without an acknowledgement after which chunks are resent.
 const RESEND_AFTER: Micros = Micros::from_secs(1);
@@ -50,25 +49,23 @@ const TRANSFER_TIMEOUT: Micros = Micros::from_secs(10);
 /// The state of a transfer after an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// The transfer goes on.
     Continues,
     /// The follower has the whole snapshot.
     Finished,
-    /// The transfer is given up.
     Failed,
 }
 
 /// A chunk of a snapshot file that the follower is not known to have.
-struct Piece {
+struct Unacked {
     offset: u64,
     bytes: Vec<u8>,
-    last: bool,
+    is_last: bool,
     /// When the chunk was first sent, and the bytes then in flight to its node, including its own.
     sent_at: Time,
     in_flight: u64,
 }
 
-impl Piece {
+impl Unacked {
     fn end(&self) -> u64 {
         self.offset + self.bytes.len() as u64
     }
@@ -80,7 +77,7 @@ struct Link {
     /// The bytes of all transfers that the node has not acknowledged.
     unacknowledged: u64,
     window_bytes: u64,
-    piece_bytes_max: usize,
+    chunk_bytes_max: usize,
 }
 
 /// A snapshot on its way to one follower. Ends with the term of the leader that sends it.
@@ -92,10 +89,9 @@ struct Transfer {
     stream: SnapshotStream,
     /// The bytes read from `stream` so far, which is the next chunk's offset.
     produced_bytes: u64,
-    /// Whether the last chunk has been read from `stream`.
     is_stream_done: bool,
     /// The chunks that the follower is not known to have, in order, without gaps up to `produced_bytes`.
-    pieces: VecDeque<Piece>,
+    chunks: VecDeque<Unacked>,
     /// How many of `pieces`, from the first on, are in flight as far as is known.
     sent_count: usize,
     /// The offset of the last gap that the follower reported and that was resent. Every chunk after a lost one brings
@@ -108,7 +104,7 @@ struct Transfer {
 impl Transfer {
     /// The offset below which the follower has acknowledged everything. Never falls.
     fn acked_offset(&self) -> u64 {
-        self.pieces.front().map_or(self.produced_bytes, |piece| piece.offset)
+        self.chunks.front().map_or(self.produced_bytes, |piece| piece.offset)
     }
 
     /// The bytes that were taken out of the stream and that the follower is not known to have.
@@ -116,27 +112,26 @@ impl Transfer {
         self.produced_bytes - self.acked_offset()
     }
 
-    /// Whether there is a chunk to send now.
-    fn has_piece(&self, link: Link) -> bool {
-        let may = link.unacknowledged < link.window_bytes || self.pieces.is_empty();
-        self.sent_count < self.pieces.len() || !self.is_stream_done && may
+    fn has_chunk_to_send(&self, link: Link) -> bool {
+        let may = link.unacknowledged < link.window_bytes || self.chunks.is_empty();
+        self.sent_count < self.chunks.len() || !self.is_stream_done && may
     }
 
-    /// The next chunk to send, if there is one.
-    fn next_piece(&mut self, now: Time, link: Link) -> Option<&Piece> {
-        if !self.has_piece(link) {
+    fn next_chunk(&mut self, now: Time, link: Link) -> Option<&Unacked> {
+        if !self.has_chunk_to_send(link) {
             return None;
         }
-        if self.sent_count == self.pieces.len() {
-            let (bytes, last) = self.stream.next_piece_within(link.piece_bytes_max);
+        if self.sent_count == self.chunks.len() {
+            let (bytes, is_last) = self.stream.next_chunk_within(link.chunk_bytes_max);
             let in_flight = link.unacknowledged + bytes.len() as u64;
-            let piece = Piece { offset: self.produced_bytes, bytes, last, sent_at: now, in_flight };
+            let piece =
+                Unacked { offset: self.produced_bytes, bytes, is_last, sent_at: now, in_flight };
             self.produced_bytes = piece.end();
-            self.is_stream_done = last;
-            self.pieces.push_back(piece);
+            self.is_stream_done = is_last;
+            self.chunks.push_back(piece);
         }
         self.sent_count += 1;
-        self.pieces.get(self.sent_count - 1)
+        self.chunks.get(self.sent_count - 1)
     }
 
     /// Handles the follower's acknowledgement that it has exactly the bytes below `next_offset`.
@@ -152,14 +147,14 @@ impl Transfer {
         if next_offset == self.acked_offset() {
             self.resend_gap(next_offset);
         }
-        while let Some(piece) = self.pieces.pop_front_if(|piece| piece.end() <= next_offset) {
+        while let Some(piece) = self.chunks.pop_front_if(|piece| piece.end() <= next_offset) {
             // Ignore the last chunk's round trip, because its acknowledgement also waits for the follower's disk.
-            if !piece.last {
+            if !piece.is_last {
                 window.acknowledged(now, piece.sent_at, piece.in_flight);
             }
             self.sent_count = self.sent_count.saturating_sub(1);
         }
-        let finished = self.is_stream_done && self.pieces.is_empty();
+        let finished = self.is_stream_done && self.chunks.is_empty();
         if finished { Progress::Finished } else { Progress::Continues }
     }
 
@@ -172,19 +167,18 @@ impl Transfer {
     }
 }
 
-/// All snapshot transfers from a core's replicas to their followers.
 #[derive(Default)]
 pub(crate) struct OutgoingSnapshots {
     /// The transfers by group and follower; at most `TRANSFERS_MAX`.
     in_flight: VecMap<(GroupId, NodeId), Transfer>,
     /// The window of each node that has a transfer in flight.
     windows: VecMap<NodeId, Window>,
-    /// When silent followers are looked for next; set while there are transfers.
-    check_at: Option<Time>,
+    /// When to next check for unresponsive followers; set while any snapshot transfer is active.
+    timeout_check_at: Option<Time>,
     /// The transfer that sent the last chunk, for round-robin scheduling.
     last_served: Option<(GroupId, NodeId)>,
     /// Whether chunks remain that exceeded the limit of the last event-loop turn.
-    has_more: bool,
+    has_unsent_chunks: bool,
     /// The streams of ended transfers, until they are freed.
     ended_streams: Vec<SnapshotStream>,
     /// The transfers that were aborted for using too much memory, and have not succeeded since.
@@ -211,8 +205,8 @@ impl OutgoingSnapshots {
         self.in_flight.values().map(|sending| sending.stream.frozen_bytes()).sum()
     }
 
-    /// Measures these `pages` of the transfers' states, and adds what each costs to `costs`.
-    pub(super) fn measure<'a>(
+    /// Appends to `costs` the copy-on-write memory of each snapshot being sent, remeasuring `pages`.
+    pub(super) fn measure_image_costs<'a>(
         &mut self,
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
@@ -222,13 +216,12 @@ impl OutgoingSnapshots {
         for (key @ &(group, to), Transfer { stream, acked_at, .. }) in &mut self.in_flight {
             let (bytes, bytes_max) = (stream.measure(state(group), pages), stream.frozen_bytes());
             let is_pinned = self.aborted.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
-            costs.push(Cost { group, holder: ImageUse::Member(to), bytes, bytes_max, is_pinned });
+            costs.push(Cost { group, used_for: ImageUse::Member(to), bytes, bytes_max, is_pinned });
         }
     }
 
-    /// Ends a transfer that holds too much memory.
     pub(crate) fn abort_for_memory(&mut self, key: (GroupId, NodeId)) {
-        self.end(|its, _| *its == key);
+        self.end_transfer(|its, _| *its == key);
         self.aborted.insert(key);
     }
 
@@ -237,7 +230,7 @@ impl OutgoingSnapshots {
     }
 
     /// Starts a transfer, whose chunks are then sent by `send`.
-    pub(crate) fn begin(
+    pub(crate) fn start(
         &mut self,
         now: Time,
         (group, to): (GroupId, NodeId),
@@ -254,34 +247,34 @@ impl OutgoingSnapshots {
             stream,
             produced_bytes: 0,
             is_stream_done: false,
-            pieces: VecDeque::new(),
+            chunks: VecDeque::new(),
             sent_count: 0,
             resent_gap: None,
             acked_at: now,
         };
         self.in_flight.insert((group, to), sending);
         self.windows.entry(to).or_insert(Window::new(WINDOW_BYTES, election_timeout));
-        self.check_at.get_or_insert(now + RESEND_AFTER);
+        self.timeout_check_at.get_or_insert(now + RESEND_AFTER);
     }
 
     /// Sends chunks round-robin across the transfers, as far as the windows and `BYTES_PER_TURN` allow.
     pub(super) fn send(&mut self, now: Time, peers: &mut Peers) {
         let mut left = BYTES_PER_TURN;
-        self.has_more = false;
+        self.has_unsent_chunks = false;
         while let Some(key) = self.next_to_send(peers) {
             if left == 0 {
-                self.has_more = true;
+                self.has_unsent_chunks = true;
                 return;
             }
             self.last_served = Some(key);
-            left = left.saturating_sub(self.send_piece(now, key, peers));
+            left = left.saturating_sub(self.send_chunk(now, key, peers));
         }
     }
 
     /// The next transfer, round robin, that has a chunk to send.
     fn next_to_send(&self, peers: &Peers) -> Option<(GroupId, NodeId)> {
         let may = |(key, sending): (&(GroupId, NodeId), &Transfer)| {
-            let goes = peers.is_up(key.1) && sending.has_piece(self.link_to(key.1));
+            let goes = peers.is_up(key.1) && sending.has_chunk_to_send(self.link_to(key.1));
             goes.then_some(*key)
         };
         let mut later =
@@ -294,21 +287,22 @@ impl OutgoingSnapshots {
         let to_it = || self.in_flight.iter().filter(|((_, to), _)| *to == node);
         let unacknowledged = to_it().map(|(_, sending)| sending.unacked_bytes()).sum();
         let window_bytes = self.windows[&node].bytes();
-        let pieces = to_it().count().max(WINDOW_PIECES_MIN);
+        let pieces = to_it().count().max(WINDOW_CHUNKS_MIN);
         // A fast link takes chunks whole, which saves copying them.
         let narrow =
             usize::try_from(window_bytes).ok().filter(|_| window_bytes < *WINDOW_BYTES.end());
-        let piece_bytes_max = narrow.map_or(usize::MAX, |bytes| bytes / pieces);
-        Link { unacknowledged, window_bytes, piece_bytes_max }
+        let chunk_bytes_max = narrow.map_or(usize::MAX, |bytes| bytes / pieces);
+        Link { unacknowledged, window_bytes, chunk_bytes_max }
     }
 
     /// Sends the next chunk of a transfer. Returns how long it was.
-    fn send_piece(&mut self, now: Time, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
+    fn send_chunk(&mut self, now: Time, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
         let (link, (group, to)) = (self.link_to(key.1), key);
         let Some(sending) = self.in_flight.get_mut(&key) else { return 0 };
         let (transfer, term) = (sending.transfer, sending.term);
         let (index, covered) = (sending.stream.meta.index, sending.stream.meta.term);
-        let Some(Piece { offset, bytes, last, .. }) = sending.next_piece(now, link) else {
+        let Some(Unacked { offset, bytes, is_last: last, .. }) = sending.next_chunk(now, link)
+        else {
             return 0;
         };
         let (offset, last, data) = (*offset, *last, &bytes[..]);
@@ -342,7 +336,7 @@ impl OutgoingSnapshots {
             self.aborted.remove(&(group, from));
         }
         if progress != Progress::Continues {
-            self.end(|key, _| *key == (group, from));
+            self.end_transfer(|key, _| *key == (group, from));
         }
         progress
     }
@@ -354,16 +348,15 @@ impl OutgoingSnapshots {
         }
     }
 
-    /// Ends the transfers of `group`, except those begun in the term that its replica here
-    /// `leads_in`.
+    /// Ends the snapshot transfers of `group`, except those started in `leads_in`, the term that this node leads.
     pub(crate) fn end_other_terms(&mut self, group: GroupId, leads_in: Option<Term>) {
         if !self.is_empty() {
-            self.end(|key, sending| key.0 == group && Some(sending.term) != leads_in);
+            self.end_transfer(|key, sending| key.0 == group && Some(sending.term) != leads_in);
         }
     }
 
     /// Ends the transfers that `ends` selects, and returns their groups and followers.
-    fn end(
+    fn end_transfer(
         &mut self,
         ends: impl Fn(&(GroupId, NodeId), &Transfer) -> bool,
     ) -> Vec<(GroupId, NodeId)> {
@@ -374,7 +367,6 @@ impl OutgoingSnapshots {
         keys
     }
 
-    /// Removes and returns the streams of ended transfers, to be freed.
     pub(super) fn take_ended(&mut self) -> Vec<SnapshotStream> {
         std::mem::take(&mut self.ended_streams)
     }
@@ -382,24 +374,24 @@ impl OutgoingSnapshots {
     /// Resends to silent followers, and gives up on those that have been silent for long. Returns
     /// the transfers given up.
     pub(super) fn check_timeouts(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
-        if self.check_at.is_none_or(|at| now < at) {
+        if self.timeout_check_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
         let silent = |sending: &Transfer| now.since(sending.acked_at);
-        let lost = self.end(|_, sending| silent(sending) >= TRANSFER_TIMEOUT);
+        let lost = self.end_transfer(|_, sending| silent(sending) >= TRANSFER_TIMEOUT);
         for sending in self.in_flight.values_mut() {
             // Resend with exponential backoff. Otherwise a slow link would fill up with duplicates.
             if (silent(sending).0 / RESEND_AFTER.0).is_power_of_two() {
                 sending.sent_count = 0;
             }
         }
-        self.check_at = (!self.is_empty()).then(|| now + RESEND_AFTER);
+        self.timeout_check_at = (!self.is_empty()).then(|| now + RESEND_AFTER);
         lost
     }
 
     /// Returns when `send` or `check_timeouts` next has work to do.
     pub(super) fn deadline(&self) -> Option<Time> {
-        if self.has_more { Some(Time(0)) } else { self.check_at }
+        if self.has_unsent_chunks { Some(Time(0)) } else { self.timeout_check_at }
     }
 }
 

@@ -20,11 +20,10 @@ use crate::state::movement::state::GroupState;
 /// The approximate size of a snapshot chunk, which bounds the work of one event-loop turn.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
 
-/// A snapshot as a stream of file bytes.
 pub(crate) struct SnapshotStream {
     /// The snapshot's position in its group's own log.
     pub meta: SnapshotMeta,
-    /// For a group with several lanes: where the snapshot stands in each lane's log.
+    /// For a group with several lanes: the snapshot's position in each lane's log.
     pub lane_positions: Option<Cut>,
     writer: SnapshotWriter,
     contents: kv::Snapshot,
@@ -59,7 +58,7 @@ impl SnapshotStream {
         (meta, lane_positions): (SnapshotMeta, Option<Cut>),
     ) -> Self {
         let writer =
-            SnapshotWriter::new(&header_of(identity, group, &meta, lane_positions.as_ref()));
+            SnapshotWriter::new(&build_header(identity, group, &meta, lane_positions.as_ref()));
         let frozen_bytes = machine.bytes();
         Self {
             meta,
@@ -90,11 +89,11 @@ impl SnapshotStream {
         self.frozen_bytes
     }
 
-    /// As [`Self::next_piece`], but divides pieces of more than `bytes_max` bytes. The last piece is small, and stays whole.
-    pub(super) fn next_piece_within(&mut self, bytes_max: usize) -> (Vec<u8>, bool) {
+    /// As [`Self::next_chunk`], but splits chunks of more than `bytes_max` bytes. The last chunk is small, and stays whole.
+    pub(super) fn next_chunk_within(&mut self, bytes_max: usize) -> (Vec<u8>, bool) {
         let (piece, from) = match self.split_chunk.take() {
             Some(divided) => divided,
-            None => match self.next_piece() {
+            None => match self.next_chunk() {
                 (piece, false) if piece.len() > bytes_max => (piece, 0),
                 whole => return whole,
             },
@@ -105,25 +104,24 @@ impl SnapshotStream {
         (part, false)
     }
 
-    /// The next piece, and whether it is the last.
-    pub(crate) fn next_piece(&mut self) -> (Vec<u8>, bool) {
+    /// Returns the next chunk of the snapshot file, and whether it is the last.
+    pub(crate) fn next_chunk(&mut self) -> (Vec<u8>, bool) {
         if !self.is_header_sent {
             self.is_header_sent = true;
-            return (self.writer.header(), false);
+            return (self.writer.encoded_header(), false);
         }
         match self.contents.next_chunk(PIECE_BYTES) {
-            Some(chunk) => (self.writer.chunk(&chunk), false),
-            None => (self.writer.footer(), true),
+            Some(chunk) => (self.writer.encode_chunk(&chunk), false),
+            None => (self.writer.encode_footer(), true),
         }
     }
 }
 
-/// The contents of a received or stored snapshot file.
 pub(crate) struct SnapshotContents {
     pub group: GroupId,
     pub meta: SnapshotMeta,
     pub machine: Machine,
-    /// For a group with several lanes: where the snapshot stands in each lane's log.
+    /// For a group with several lanes: the snapshot's position in each lane's log.
     pub lane_positions: Option<Cut>,
 }
 
@@ -197,7 +195,7 @@ impl Loader {
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.reader.feed(bytes);
         while !matches!(self.error, Some(LoadError::File(_))) {
-            match self.take_chunk() {
+            match self.restore_chunk() {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(error) => self.error = Some(error),
@@ -205,12 +203,12 @@ impl Loader {
         }
     }
 
-    /// Restores the next chunk; false if it has not come yet.
-    fn take_chunk(&mut self) -> Result<bool, LoadError> {
+    /// Restores the next snapshot chunk. Returns false if that chunk has not arrived yet.
+    fn restore_chunk(&mut self) -> Result<bool, LoadError> {
         let Some(group) = self.reader.header()?.map(|header| header.group) else {
             return Ok(false);
         };
-        let Some(chunk) = self.reader.chunk()? else { return Ok(false) };
+        let Some(chunk) = self.reader.next_chunk()? else { return Ok(false) };
         if self.error.is_none() {
             let restore = self.restore.get_or_insert_with(|| kv::Restorer::new(group));
             restore.read_chunk(chunk).map_err(|error| LoadError::Contents(group, error))?;
@@ -218,7 +216,6 @@ impl Loader {
         Ok(true)
     }
 
-    /// The bytes of the state restored so far.
     pub(super) fn state_bytes(&self) -> u64 {
         self.restore.as_ref().map_or(0, kv::Restorer::bytes)
     }
@@ -248,11 +245,11 @@ impl Loader {
             .then(|| Cut::decode(&header.merge_position))
             .transpose();
         let lane_positions = lane_positions.map_err(|error| LoadError::Lanes(group, error))?;
-        Ok(SnapshotContents { group, meta: meta_of(header), machine, lane_positions })
+        Ok(SnapshotContents { group, meta: header_to_meta(header), machine, lane_positions })
     }
 }
 
-fn header_of(
+fn build_header(
     identity: wal::LogOwner,
     group: GroupId,
     meta: &SnapshotMeta,
@@ -267,7 +264,7 @@ fn header_of(
         term,
         timestamp,
         voters,
-        outgoing,
+        old_voters: outgoing,
         learners,
         voters_next,
         incarnations,
@@ -275,8 +272,10 @@ fn header_of(
     }
 }
 
-fn meta_of(header: SnapshotHeader) -> SnapshotMeta {
-    let SnapshotHeader { voters, outgoing, learners, voters_next, incarnations, .. } = header;
+fn header_to_meta(header: SnapshotHeader) -> SnapshotMeta {
+    let SnapshotHeader {
+        voters, old_voters: outgoing, learners, voters_next, incarnations, ..
+    } = header;
     let configuration = Configuration { voters, outgoing, learners, voters_next, incarnations };
     let SnapshotHeader { index, term, timestamp, .. } = header;
     SnapshotMeta { index, term, timestamp, configuration }

@@ -22,7 +22,7 @@ pub(crate) struct LogRetention {
     /// Entries being read back from the log.
     pub old_entries: LogReadQueue,
     /// The segment being freed by copying its live entries to the head of the log.
-    pub rewriting: Option<SegmentRewrite>,
+    pub segment_rewrite: Option<SegmentRewrite>,
     /// A segment that cannot be read back: only snapshots can free it.
     pub unreadable_segment: Option<SegmentId>,
     /// The instructions executed for entries since the cost of a log replay was last checked.
@@ -30,8 +30,8 @@ pub(crate) struct LogRetention {
     /// Whether the volume has space for long logs as well as snapshots (`storage::length`); false until that is known.
     pub has_disk_room: bool,
     /// The followers that are catching up, each with the first entry that is kept for it (`storage::laggards`).
-    pub laggards: VecMap<(GroupId, NodeId), Index>,
-    /// Whether `laggards` has an entry that the log does not know about yet.
+    pub lagging_followers: VecMap<(GroupId, NodeId), Index>,
+    /// Whether a lagging follower was added whose entries the log has not yet been told to retain.
     pub has_new_laggard: bool,
     /// The positions of the replicas whose payloads recovery has left on the disk (`storage::loading`).
     pub unloaded_replicas: Vec<usize>,
@@ -42,16 +42,15 @@ pub(crate) struct LogRetention {
 }
 
 impl LogRetention {
-    /// Records that entries of `group` up to `upto` were applied, which take `bytes` of memory.
     pub(crate) fn record_applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
         self.cached_entries.record_applied(group, upto, bytes);
     }
 
     /// Queues reads of the entries that Raft wants for followers and no longer has in memory.
-    pub(crate) fn read_back(&mut self, group: GroupId, output: &mut raft::Output) {
+    pub(crate) fn queue_entry_reads(&mut self, group: GroupId, output: &mut raft::Output) {
         for raft::EntriesRequest { to, from, .. } in output.entries_wanted.drain(..) {
             self.old_entries.enqueue(Request::Entries { group, from, to });
-            if !self.laggards.contains_key(&(group, to)) {
+            if !self.lagging_followers.contains_key(&(group, to)) {
                 self.retain_for_follower(group, to, from);
             }
         }
@@ -59,7 +58,7 @@ impl LogRetention {
 
     /// Has the log keep the entries of `group` from `from` on, until the follower `to` has them.
     pub(crate) fn retain_for_follower(&mut self, group: GroupId, to: NodeId, from: Index) {
-        self.laggards.insert((group, to), from);
+        self.lagging_followers.insert((group, to), from);
         self.has_new_laggard = true;
     }
 
@@ -68,8 +67,7 @@ impl LogRetention {
         self.cached_entries.bytes()
     }
 
-    /// Reads of the log since start.
-    pub(crate) fn reads(&self) -> u64 {
+    pub(crate) fn read_count(&self) -> u64 {
         self.old_entries.started_count
     }
 }
@@ -88,7 +86,7 @@ pub(crate) struct DurableProgress {
 }
 
 impl DurableProgress {
-    /// The durable positions of a `raft` that was just recovered, so that all it has is durable.
+    /// Creates the durable positions for a freshly recovered `raft`, whose whole log is on disk.
     pub(crate) fn new(raft: &Raft) -> Self {
         Self {
             snapshot_index: raft.applied_index(),
@@ -113,7 +111,7 @@ impl DurableProgress {
 pub(crate) struct SegmentRewrite {
     pub segment: SegmentId,
     /// The next batch of the segment to be read.
-    pub next: BatchNumber,
+    pub next_batch: BatchNumber,
     /// Whether a read of the segment waits or is in flight.
     pub is_reading: bool,
     /// The entries that were read and are not staged yet.

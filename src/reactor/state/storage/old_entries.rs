@@ -8,7 +8,6 @@ use sunstar_wal::{BatchNumber, ReadSpan};
 
 use crate::effects::LogRead;
 
-/// A request to read entries back from the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Request {
     /// Entries of a group from the index `from` on, for the follower `to`.
@@ -19,13 +18,12 @@ pub(crate) enum Request {
     UnloadedPayloads,
 }
 
-/// The reads of the log that wait or are in flight.
 #[derive(Debug, Default)]
 pub(crate) struct LogReadQueue {
     pub waiting: VecDeque<Request>,
     /// The reads in flight, by number.
     pub in_flight: VecMap<u64, (Request, ReadSpan)>,
-    /// Reads begun since the start. It numbers them, and is shown in the status.
+    /// The number of log reads started since startup. It also serves as the read ID, and is shown in the status.
     pub started_count: u64,
 }
 

@@ -27,10 +27,9 @@ const IDLE_SEAL_AFTER: Micros = Micros::from_millis(500);
 /// also the longest that a slow follower delays a commit.
 const LEADER_WRITE_DELAY: Micros = Micros::from_millis(1);
 
-/// The bytes of leaders' own entries from which they are written without waiting for a follower's entries.
+/// The bytes of leaders' staged entries at which they are written without waiting to batch with followers' entries.
 const DELAYED_BYTES_MAX: usize = 64 << 10;
 
-/// The role of the replica that stages entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StagingRole {
     /// A follower, with the time at which it stages its entries.
@@ -42,7 +41,7 @@ pub(crate) enum StagingRole {
 
 /// An action that waits until a batch is durable.
 #[derive(Debug)]
-pub(crate) enum Deferred {
+pub(crate) enum DeferredAction {
     /// Sends a Raft message that must not leave before the log write is durable.
     Message(GroupId, raft::Message),
     /// Tells the group's Raft that its log is durable up to here.
@@ -57,18 +56,16 @@ pub(crate) struct Persistence {
     log: wal::Log,
     in_flight_max: usize,
     /// The actions that wait for the records staged now.
-    staged: Vec<Deferred>,
+    staged_actions: Vec<DeferredAction>,
     /// The actions that wait for each issued batch, ascending by batch.
-    issued_actions: VecDeque<(BatchNumber, Vec<Deferred>)>,
-    /// The newest batch issued.
+    issued_actions: VecDeque<(BatchNumber, Vec<DeferredAction>)>,
     newest_batch: BatchNumber,
     /// The bytes of leaders' staged entries that may be delayed, and until when they wait for a follower's entries.
     delayed_bytes: usize,
     delay_until: Time,
-    /// When to write the batch that seals an idle log, if one is needed.
+    /// When to write the extra batch that proves an idle log's earlier batches durable, if one is needed.
     seal_at: Option<Time>,
     space_reserve: wal::DiskReserve,
-    /// Segments to remove.
     removals: Vec<wal::SegmentId>,
     /// Whether the next event-loop turn must write a batch that records which segments were released.
     announces_releases: bool,
@@ -76,10 +73,9 @@ pub(crate) struct Persistence {
     wanted_segments: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
     batches: u64,
-    bytes: u64,
+    written_bytes: u64,
     /// Waits for segments since start, for the status.
     segment_waits: SegmentWaits,
-    /// The last segment whose creation was marked urgent.
     urgent_segment: Option<wal::SegmentId>,
 }
 
@@ -90,7 +86,7 @@ impl Persistence {
         Self {
             log,
             in_flight_max,
-            staged: Vec::new(),
+            staged_actions: Vec::new(),
             issued_actions: VecDeque::new(),
             newest_batch,
             delayed_bytes: 0,
@@ -102,7 +98,7 @@ impl Persistence {
             scratch: Vec::new(),
             wanted_segments: Vec::new(),
             batches: 0,
-            bytes: 0,
+            written_bytes: 0,
             segment_waits: SegmentWaits::default(),
             urgent_segment: None,
         }
@@ -155,20 +151,19 @@ impl Persistence {
             self.log.stage_loss_repaired(group);
         }
         for message in output.messages_after_durable.drain(..) {
-            self.staged.push(Deferred::Message(group, message));
+            self.staged_actions.push(DeferredAction::Message(group, message));
         }
         if let Some((term, index)) = last {
-            self.staged.push(Deferred::Appended(group, term, index));
+            self.staged_actions.push(DeferredAction::Appended(group, term, index));
         }
     }
 
-    /// Stages the record that `group` has left this node.
     pub(crate) fn stage_retirement(&mut self, group: GroupId) {
         self.log.stage_retirement(group);
-        self.staged.push(Deferred::Retired(group));
+        self.staged_actions.push(DeferredAction::Retired(group));
     }
 
-    /// Issues what is staged, as one batch unless it is huge, if the disk can take another write.
+    /// Writes the staged log records, normally as one batch, unless too many writes are in flight.
     pub(crate) fn issue_writes(&mut self, now: Time, effects: &mut Effects) {
         if !self.may_delay_write(now) {
             self.delayed_bytes = 0;
@@ -191,20 +186,20 @@ impl Persistence {
             self.batches += 1;
         }
         self.attach_actions_to_batch();
-        self.hand_out_writes(effects);
+        self.emit_log_writes(effects);
         effects.segment_removals.append(&mut self.removals);
         self.request_segments(now, effects);
         self.watch_segments(now, effects);
     }
 
     /// Records that a write is durable, and returns the actions that it releases.
-    pub(crate) fn write_completed(&mut self, write: wal::WriteId) -> Vec<Deferred> {
+    pub(crate) fn write_completed(&mut self, write: wal::WriteId) -> Vec<DeferredAction> {
         let durable = self.log.write_completed(write);
         self.release_until(durable)
     }
 
-    /// Removes and returns the actions that need wait no longer, such as those staged while no write was in flight.
-    pub(crate) fn take_ready(&mut self) -> Vec<Deferred> {
+    /// Removes and returns the deferred actions that no longer wait for a log write.
+    pub(crate) fn take_ready(&mut self) -> Vec<DeferredAction> {
         let early = is_planted(PlantedBug::ReleasedWhenIssued);
         self.release_until(if early { self.newest_batch } else { self.log.durable_batch() })
     }
@@ -223,7 +218,7 @@ impl Persistence {
         self.space_reserve.yield_to_snapshot(&mut self.log, bytes, &mut self.removals);
     }
 
-    /// Records that a snapshot is durable, so that the log may have its spares again.
+    /// Records that a snapshot is durable, so that the log may create its spare segments again.
     pub(crate) fn snapshot_made(&mut self) {
         self.space_reserve.snapshot_completed();
         self.removals.extend(self.log.discard_idle_spare());
@@ -233,10 +228,9 @@ impl Persistence {
     pub(crate) fn remove_spare_segments(&mut self, files_max: u64) {
         self.removals.extend(std::iter::from_fn(|| self.log.discard_excess_spare(files_max)));
         // A released segment only becomes a spare with the next batch, so an idle log must be made to write one.
-        self.announces_releases = self.log.has_excess_releases(files_max);
+        self.announces_releases = self.log.has_excess_released_segments(files_max);
     }
 
-    /// Returns when the log next has work to do.
     pub(crate) fn deadline(&self) -> Option<Time> {
         if self.announces_releases || !self.removals.is_empty() {
             return Some(Time(0));
@@ -254,14 +248,17 @@ impl Persistence {
         now < self.delay_until
             && self.delayed_bytes == self.log.staged_bytes()
             && self.delayed_bytes < DELAYED_BYTES_MAX
-            && self.staged.iter().all(|release| matches!(release, Deferred::Appended(..)))
+            && self
+                .staged_actions
+                .iter()
+                .all(|release| matches!(release, DeferredAction::Appended(..)))
     }
 
     /// Whether nothing is staged, in flight or waiting.
     pub(crate) fn is_quiescent(&self) -> bool {
         self.log.in_flight() == 0
             && !self.log.has_staged()
-            && self.staged.is_empty()
+            && self.staged_actions.is_empty()
             && self.issued_actions.is_empty()
     }
 
@@ -279,27 +276,27 @@ impl Persistence {
         }
     }
 
-    /// Ties the waiting actions to the newest batch, once all staged records are in a batch.
+    /// Makes the deferred actions wait for the newest log batch, once all staged records are in a batch.
     fn attach_actions_to_batch(&mut self) {
-        if self.staged.is_empty() || self.log.has_staged() {
+        if self.staged_actions.is_empty() || self.log.has_staged() {
             return;
         }
-        let releases = std::mem::take(&mut self.staged);
+        let releases = std::mem::take(&mut self.staged_actions);
         match self.issued_actions.back_mut() {
             Some((batch, waiting)) if *batch == self.newest_batch => waiting.extend(releases),
             _ => self.issued_actions.push_back((self.newest_batch, releases)),
         }
     }
 
-    fn hand_out_writes(&mut self, effects: &mut Effects) {
+    fn emit_log_writes(&mut self, effects: &mut Effects) {
         for wal::Write { id: write, segment, offset, bytes } in self.scratch.drain(..) {
-            self.bytes += bytes.len() as u64;
+            self.written_bytes += bytes.len() as u64;
             effects.log_writes.push(LogWrite { write_id: write, segment, offset, bytes });
         }
     }
 
     fn request_segments(&mut self, now: Time, effects: &mut Effects) {
-        self.space_reserve.segments_wanted(&mut self.log, now, &mut self.wanted_segments);
+        self.space_reserve.segments_to_create(&mut self.log, now, &mut self.wanted_segments);
         effects
             .prepare_segments
             .extend(self.wanted_segments.drain(..).map(|segment| PrepareSegment { segment }));
@@ -327,7 +324,7 @@ impl Persistence {
         }
     }
 
-    fn release_until(&mut self, durable: BatchNumber) -> Vec<Deferred> {
+    fn release_until(&mut self, durable: BatchNumber) -> Vec<DeferredAction> {
         let mut ready = Vec::new();
         while self.issued_actions.front().is_some_and(|(batch, _)| *batch <= durable) {
             let (_, mut releases) = self.issued_actions.pop_front().expect("looked at above");
@@ -342,7 +339,7 @@ impl Persistence {
 
     /// Batches and bytes issued since start, and the waits for segments.
     pub(crate) fn totals(&self) -> (u64, u64, SegmentWaits) {
-        (self.batches, self.bytes, self.segment_waits)
+        (self.batches, self.written_bytes, self.segment_waits)
     }
 }
 

@@ -11,7 +11,6 @@ const WARN_THRESHOLD: Micros = Micros::from_millis(100);
 /// The log's waits for a segment since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SegmentWaits {
-    /// When the current wait began.
     waiting_since: Option<Time>,
     /// How many waits have ended.
     pub(crate) count: u64,

@@ -25,11 +25,11 @@ pub(crate) struct DiskStall {
 }
 
 impl DiskStall {
-    /// Looks at the log's progress. Returns whether a stall has just begun.
+    /// Checks the progress of log writes. Returns whether a disk stall has just begun.
     #[inline]
     pub(crate) fn observe(&mut self, now: Time, log: &Log, election_timeout: Micros) -> bool {
         let (durable, is_busy) = (log.durable_batch().0, log.in_flight() > 0 || log.has_staged());
-        // If the core itself was paused, it may not have submitted the write yet, so the timing restarts.
+        // If the core itself was paused, it may not have submitted the write yet, so restart the stall timer.
         let pause = Micros(election_timeout.0 / CHECKS_PER_TIMEOUT);
         let has_run = now <= std::mem::replace(&mut self.check_at, now + pause) + pause;
         if let Some((batch, stalls_at)) = self.pending
@@ -50,12 +50,10 @@ impl DiskStall {
         false
     }
 
-    /// Whether the disk is stalled now.
     pub(crate) const fn is_active(&self) -> bool {
         self.stalled_since.is_some()
     }
 
-    /// Whether the disk has counted as stalled for at least `span`.
     pub(crate) fn has_lasted(&self, now: Time, span: Micros) -> bool {
         self.stalled_since.is_some_and(|since| since + span <= now)
     }

@@ -30,7 +30,6 @@ pub(crate) struct EntrySpan {
 }
 
 impl EntryCache {
-    /// Records that entries of `group` up to `upto` were applied, which cost `bytes`.
     pub(super) fn record_applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
         self.bytes += bytes;
         match self.spans.back_mut() {
@@ -42,13 +41,12 @@ impl EntryCache {
         }
     }
 
-    /// The bytes of all applied entries in memory.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Returns the oldest span of entries, if the cache exceeds `bytes_max`.
-    pub(crate) fn excess(&self, bytes_max: u64) -> Option<EntrySpan> {
+    pub(crate) fn span_to_evict(&self, bytes_max: u64) -> Option<EntrySpan> {
         self.spans.front().copied().filter(|_| self.bytes > bytes_max)
     }
 
@@ -73,15 +71,15 @@ mod tests {
         trailing.record_applied(G2, Index(1), 10);
         trailing.record_applied(G1, Index(4), 5);
         trailing.record_applied(G1, Index(9), 5);
-        assert_eq!(trailing.excess(SPAN_BYTES + 20), None);
-        let oldest = trailing.excess(SPAN_BYTES).expect("too much");
+        assert_eq!(trailing.span_to_evict(SPAN_BYTES + 20), None);
+        let oldest = trailing.span_to_evict(SPAN_BYTES).expect("too much");
         assert_eq!((oldest.group, oldest.upto), (G1, Index(3)));
         trailing.pop_oldest();
-        assert_eq!(trailing.excess(20), None);
+        assert_eq!(trailing.span_to_evict(20), None);
         trailing.pop_oldest();
-        let last = trailing.excess(0).expect("ten bytes");
+        let last = trailing.span_to_evict(0).expect("ten bytes");
         assert_eq!((last.group, last.upto), (G1, Index(9)), "two turns, one stretch");
         trailing.pop_oldest();
-        assert_eq!(trailing.excess(0), None);
+        assert_eq!(trailing.span_to_evict(0), None);
     }
 }

@@ -9,7 +9,7 @@ pub(crate) struct GroupTime {
     /// The term and the date offset at which this leader last scheduled a check of the calendar date.
     pub last_date_check: Option<(Term, i64)>,
     /// The leader's state of expiring keys.
-    pub expiring: Expirer,
+    pub expirer: Expirer,
     /// The group's log time.
     pub log_clock: LogClock,
     /// The last pause of the node's clients.
@@ -47,11 +47,11 @@ impl GroupTime {
 
     /// Records that a read has found an expired key, and waits for an entry to remove it.
     pub(crate) fn await_expiry(&mut self) {
-        self.expiring.is_awaited = true;
+        self.expirer.is_awaited = true;
     }
 
     pub(crate) fn is_expiry_awaited(&self) -> bool {
-        self.expiring.is_awaited
+        self.expirer.is_awaited
     }
 }
 
@@ -67,5 +67,5 @@ pub(crate) struct Expirer {
     /// Whether a read is waiting for an entry that removes an expired key.
     pub is_awaited: bool,
     /// The index of this leader's last expiry entry. No other is proposed until it is applied.
-    pub proposed: Index,
+    pub proposed_index: Index,
 }

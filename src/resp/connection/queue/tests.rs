@@ -8,32 +8,32 @@ use super::*;
 use crate::connection::pending::Shape;
 
 /// Returns a view with three groups. The keys `a` and `d` share a group, and `b` is in another.
-fn view() -> View {
+fn three_group_view() -> View {
     let (client_address, peer_address, leaders, nodes, stats) = Default::default();
     let node = NodeInfo { id: NodeId(1), client_address, peer_address };
     let map = Rc::new(ShardMap::initial(vec![node], 3).expect("a map"));
     View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats }
 }
 
-fn write_of(key: &str, index: u64) -> Pending {
+fn new_write(key: &str, index: u64) -> Pending {
     Pending {
         connection: ConnectionId(1),
         index,
-        silent: false,
-        shape: Shape::Reply,
+        no_reply: false,
+        shape: Shape::Raw,
         command: Id::SET.command(),
-        access: AccessMode::Write.on(Slot::of_key(key.as_bytes())),
+        access: AccessMode::Write.on_slot(Slot::of_key(key.as_bytes())),
         database: 0,
         offset: 0,
         start: Time(0),
     }
 }
 
-fn batch_of<'a>(keys: impl IntoIterator<Item = &'a str>) -> Queue {
+fn queue_of_writes<'a>(keys: impl IntoIterator<Item = &'a str>) -> Queue {
     let mut queue = Queue::default();
     for (key, place) in keys.into_iter().zip(0..) {
         let (slot, plain_key) = (Slot::of_key(key.as_bytes()), Some(key.as_bytes()));
-        queue.push(write_of(key, place), true, slot, plain_key, |calls| calls.push(0));
+        queue.push(new_write(key, place), true, slot, plain_key, |calls| calls.push(0));
     }
     queue.check_invariants(true);
     queue
@@ -41,13 +41,13 @@ fn batch_of<'a>(keys: impl IntoIterator<Item = &'a str>) -> Queue {
 
 #[test]
 fn the_window_is_twice_the_commands_that_ran() {
-    let mut queue = batch_of(["a"; 500]);
-    assert_eq!(queue.window().len(), 500);
+    let mut queue = queue_of_writes(["a"; 500]);
+    assert_eq!(queue.send_window().len(), 500);
     for (tried, stopped, window) in [(500, 480, 40), (40, 0, 80), (0, 0, 80), (80, 80, WINDOW_MIN)]
     {
         queue.record_attempts(tried, stopped);
-        assert!(queue.end_round(&view()).is_empty());
-        assert_eq!(queue.window().len(), window, "after {stopped} of {tried} were stopped");
+        assert!(queue.end_round(&three_group_view()).is_empty());
+        assert_eq!(queue.send_window().len(), window, "after {stopped} of {tried} were stopped");
     }
 }
 
@@ -61,9 +61,10 @@ fn an_outage_fails_only_commands_for_its_group_or_slot() {
         (Outcome::Rejected(Rejection::NoLeader), Time(1), &[]),
         (Outcome::Rejected(Rejection::MemoryFull), late, &[]),
     ] {
-        let mut queue = batch_of(["a", "b", "d", "a"]);
-        queue.record_failure(&write_of("a", 0), &outcome, now);
-        let places: Vec<_> = queue.end_round(&view()).iter().map(|it| it.0.pending.index).collect();
+        let mut queue = queue_of_writes(["a", "b", "d", "a"]);
+        queue.record_failure(&new_write("a", 0), &outcome, now);
+        let places: Vec<_> =
+            queue.end_round(&three_group_view()).iter().map(|it| it.0.pending.index).collect();
         assert_eq!(places, ended, "{outcome:?} at {now:?}");
         assert_eq!(queue.len(), 4 - ended.len());
     }
@@ -73,7 +74,7 @@ fn an_outage_fails_only_commands_for_its_group_or_slot() {
 fn requeued_commands_keep_the_client_order() {
     let mut queue = Queue::default();
     for place in [5, 2, 9, 3] {
-        queue.requeue(write_of("a", place), Slot::default(), Reason::Refused(Rejection::DiskFull));
+        queue.requeue(new_write("a", place), Slot::default(), Reason::Refused(Rejection::DiskFull));
     }
     assert!(queue.iter().map(|it| it.pending.index).eq([2, 3, 5, 9]));
 }
@@ -81,7 +82,7 @@ fn requeued_commands_keep_the_client_order() {
 #[test]
 #[should_panic(expected = "wrong kind of burst")]
 fn requeueing_into_a_locked_batch_breaks_an_invariant() {
-    let mut queue = batch_of(["a"]);
-    queue.requeue(write_of("a", 1), Slot::default(), Reason::Refused(Rejection::DiskFull));
+    let mut queue = queue_of_writes(["a"]);
+    queue.requeue(new_write("a", 1), Slot::default(), Reason::Refused(Rejection::DiskFull));
     queue.check_invariants(true);
 }

@@ -13,13 +13,13 @@ use sunstar_wire::resp::elements_of;
 use super::driver::Clients;
 use crate::connection::Pending;
 use crate::plan::{MergeInfo, ScriptSources, Step};
-use crate::protocol::{CallResult, Code, Refusal, Rope, UNANSWERED};
+use crate::protocol::{CallResult, Code, Refusal, Rope, UNANSWERED_WRITE};
 
 /// The most bytes that the calls of one batch may have together.
 const CALL_BYTES_MAX: usize = 512 << 10;
 
 /// The largest weight of a batch: one for each key. A script weighs more, because a conflict runs all scripts again.
-const WEIGHT_MAX: usize = 1_024;
+const BATCH_WEIGHT_MAX: usize = 1_024;
 const SCRIPT_WEIGHT: usize = 4;
 
 /// A key or a pipeline, which only one of a core's batches may use at a time.
@@ -44,8 +44,7 @@ pub(crate) struct BatchMember {
     pub(super) groups: Option<Vec<GroupId>>,
     /// Other work of this core has needed one of the member's keys at the same time.
     pub(super) is_contested: bool,
-    /// The size limit of the batch that this transaction joins. It is low after a failed batch if later commands wait
-    /// for it.
+    /// The most transactions in the batch that this one joins; low after a failed batch if later commands wait for it.
     pub(super) members_max: usize,
 }
 
@@ -58,21 +57,21 @@ pub(crate) struct Batch {
     pub(crate) commit_method: Method,
     has_watch_or_once: bool,
     /// The primary slot that some members require, if any does.
-    pub(crate) primary: Option<Slot>,
+    pub(crate) primary_slot: Option<Slot>,
     pub(crate) join_policy: JoinPolicy,
     /// Members have been added since the batch's call was last built.
-    has_grown: bool,
+    has_new_members: bool,
     /// The batch is suspended while its group seems down, and no longer keeps other work off its keys.
     pub(crate) is_suspended: bool,
-    /// Present if the batch accepts transactions that share no key with it.
-    pub(crate) pooling: Option<PoolState>,
+    /// The pooling state; `Some` if the batch also accepts transactions on unrelated keys.
+    pub(crate) pool_state: Option<PoolState>,
 }
 
 /// The extra state of a batch that pools transactions on unrelated keys.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct PoolState {
-    pub(super) start: Time,
+    pub(super) started_at: Time,
     /// The weight limit for pooling unrelated transactions when this batch started.
     pub(super) weight_max: usize,
     /// The groups that all pooled transactions need, in ascending order. There is at least one.
@@ -86,16 +85,15 @@ pub(crate) struct PoolState {
     /// The commit has had to release its locks and begin again.
     pub(crate) has_restarted: bool,
     /// The commit takes much longer than others have.
-    pub(super) is_late: bool,
+    pub(super) is_overdue: bool,
 }
 
 /// A batch that the merger can still add to. Its commit picks up new members before its next step.
 pub(crate) type SharedBatch = Rc<RefCell<Batch>>;
 
-/// Which work may still join a batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum JoinPolicy {
-    /// Any work may join, because the batch has not begun.
+    /// Any transaction may join, because the batch's commit has not started.
     Open,
     /// Only work that needs no other primary slot or method may join, because the batch has chosen both.
     CompatibleOnly,
@@ -111,38 +109,38 @@ impl BatchMember {
 
 impl Batch {
     /// An empty batch that has not begun.
-    pub(super) fn open(pooling: Option<PoolState>) -> SharedBatch {
-        Rc::new(RefCell::new(Self { join_policy: JoinPolicy::Open, pooling, ..Self::default() }))
+    pub(super) fn open(pool_state: Option<PoolState>) -> SharedBatch {
+        Rc::new(RefCell::new(Self { join_policy: JoinPolicy::Open, pool_state, ..Self::default() }))
     }
 
-    pub(super) fn accepts(&self, member: &BatchMember) -> bool {
+    pub(super) fn accepts_member(&self, member: &BatchMember) -> bool {
         let method = self.commit_method.max(member.work.method);
         let is_open = match self.join_policy {
             JoinPolicy::Open => true,
             JoinPolicy::CompatibleOnly => {
-                (member.work.primary.is_none() || self.primary.is_some())
+                (member.work.primary.is_none() || self.primary_slot.is_some())
                     && method == self.commit_method
             }
             JoinPolicy::Closed => false,
         };
         is_open
             && !(member.is_contested
-                && self.pooling.as_ref().is_some_and(|it| it.common != it.groups))
-            && !(method.may_rehearse() && (self.has_watch_or_once || member.work.has_records))
+                && self.pool_state.as_ref().is_some_and(|it| it.common != it.groups))
+            && !(method.may_rehearse() && (self.has_watch_or_once || member.work.is_guarded))
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALL_BYTES_MAX
-            && self.weight + member.weight() <= WEIGHT_MAX
-            && self.primary.zip(member.work.primary).is_none_or(|(own, other)| own == other)
+            && self.weight + member.weight() <= BATCH_WEIGHT_MAX
+            && self.primary_slot.zip(member.work.primary).is_none_or(|(own, other)| own == other)
     }
 
     pub(super) fn add(&mut self, member: BatchMember) {
         self.bytes += member.call.len();
         self.weight += member.weight();
-        self.primary = self.primary.or(member.work.primary);
+        self.primary_slot = self.primary_slot.or(member.work.primary);
         self.commit_method = self.commit_method.max(member.work.method);
-        self.has_watch_or_once |= member.work.has_records;
+        self.has_watch_or_once |= member.work.is_guarded;
         self.members.push(member);
-        self.has_grown = true;
+        self.has_new_members = true;
     }
 
     pub(super) fn is_contested(&self) -> bool {
@@ -153,8 +151,8 @@ impl Batch {
         self.members.len() > 1
     }
 
-    pub(crate) fn origin(&self) -> Clients {
-        match &self.pooling {
+    pub(crate) fn commit_clients(&self) -> Clients {
+        match &self.pool_state {
             Some(party) if party.has_unrelated_txns => {
                 Clients::UnrelatedClients(party.common.clone())
             }
@@ -165,7 +163,7 @@ impl Batch {
 
     /// Whether the batch is overdue, possibly because of a group or lock that some of its transactions do not need.
     pub(crate) fn delays_unrelated(&self, has_met_lock: bool) -> bool {
-        self.pooling.as_ref().is_some_and(|party| party.is_late && party.has_unrelated_txns)
+        self.pool_state.as_ref().is_some_and(|party| party.is_overdue && party.has_unrelated_txns)
 // A batch with contended keys is not split, because its members would then conflict with each other.
 && !self.is_contested()
             && (has_met_lock
@@ -182,13 +180,13 @@ impl Batch {
 
     /// The batch's call, if members have joined since it was last taken.
     pub(crate) fn take_call(&mut self) -> Option<(Vec<u8>, Rope)> {
-        std::mem::take(&mut self.has_grown).then(|| self.call())
+        std::mem::take(&mut self.has_new_members).then(|| self.call())
     }
 
     /// Returns the call prefix with the batch's script sources, and the batch's call.
     fn call(&self) -> (Vec<u8>, Rope) {
         if let [member] = &self.members[..] {
-            return (member.work.sources.prefix(), member.call.clone());
+            return (member.work.sources.call_prefix(), member.call.clone());
         }
         let (mut sources, mut call) = (ScriptSources::default(), Rope::from(call_of([EACH])));
         for member in &self.members {
@@ -196,19 +194,19 @@ impl Batch {
             call.push_length(member.call.len());
             call.append(&member.call);
         }
-        (sources.prefix(), call)
+        (sources.call_prefix(), call)
     }
 
     /// Divides the outcome of the batch's commit into one for each member.
-    pub(super) fn outcomes(&self, outcome: CallResult) -> Vec<CallResult> {
+    pub(super) fn split_outcome(&self, outcome: CallResult) -> Vec<CallResult> {
         let count = self.members.len();
         let error = match outcome {
             outcome if count == 1 => return vec![outcome],
             Ok(bytes) => match elements_of(&bytes).filter(|replies| replies.len() == count) {
-                Some(replies) => return replies.iter().map(|it| Ok(bytes.share(it))).collect(),
-                None => UNANSWERED,
+                Some(replies) => return replies.iter().map(|it| Ok(bytes.slice_ref(it))).collect(),
+                None => UNANSWERED_WRITE,
             },
-            Err(error) if error.code() == Code::Uncertain => UNANSWERED,
+            Err(error) if error.code() == Code::Uncertain => UNANSWERED_WRITE,
             Err(_) => Refusal::BatchFailed.into(),
         };
         vec![Err(error); count]

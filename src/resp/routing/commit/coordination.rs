@@ -17,9 +17,9 @@ pub(crate) struct Coordination {
     pub(crate) timeout: Micros,
     random: RefCell<fastrand::Rng>,
     /// The number of lock conflicts per slot. The most contested slot is the best primary, as a primary is rarely locked.
-    conflicts: RefCell<BTreeMap<Slot, u64>>,
+    conflicts_by_slot: RefCell<BTreeMap<Slot, u64>>,
     /// A zero-byte charge on the memory budget, from which the charges for trial runs at the gateway are created.
-    pub(crate) base_charge: MemoryCharge,
+    pub(crate) empty_memory_charge: MemoryCharge,
     /// The last non-zero fencing number that each slot has reported.
     pub(crate) fences: RefCell<BTreeMap<Slot, u64>>,
     /// The microseconds from this core's monotonic time to the groups' wall time, once a group has reported that.
@@ -31,34 +31,34 @@ pub(crate) struct Coordination {
     pub(crate) supports_multi_slot: Cell<bool>,
     pub(crate) script_killer: ScriptKiller,
     /// The key copies that trial runs at the gateway share; `cache_charge` accounts for their memory.
-    pub(crate) cache: KeyCopyCache,
+    pub(crate) key_copy_cache: KeyCopyCache,
     cache_charge: RefCell<MemoryCharge>,
 }
 
 impl Coordination {
-    pub(crate) fn new(settings: &Settings, view: &View, base_charge: MemoryCharge) -> Self {
+    pub(crate) fn new(settings: &Settings, view: &View, empty_memory_charge: MemoryCharge) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
-        let (conflicts, fences, clock_offset, last_start_time, totals, supports_multi_slot) =
+        let (conflicts_by_slot, fences, clock_offset, last_start_time, totals, supports_multi_slot) =
             Default::default();
         Self {
             timeout: settings.timeout,
             random,
-            conflicts,
-            base_charge,
+            conflicts_by_slot,
+            empty_memory_charge,
             fences,
             clock_offset,
             last_start_time,
             totals,
             supports_multi_slot,
             script_killer: ScriptKiller::default(),
-            cache: KeyCopyCache::default(),
+            key_copy_cache: KeyCopyCache::default(),
             cache_charge: RefCell::default(),
         }
     }
 
-    /// Updates the budget's charge to the cache's current size.
     pub(crate) fn charge_cache(&self) {
-        self.cache_charge.replace(self.base_charge.new_charge(self.cache.memory_bytes()));
+        self.cache_charge
+            .replace(self.empty_memory_charge.new_charge(self.key_copy_cache.memory_bytes()));
     }
 
     pub(crate) fn nonce(&self, now: WallTime) -> u64 {
@@ -97,7 +97,7 @@ impl Coordination {
     /// Chooses the most contested of `slots` as the primary, or the first if none has had a conflict. Ties go to the
     /// lowest slot, so that transactions agree and do not lock each other's primary.
     pub(crate) fn most_contested_slot(&self, slots: &[Slot]) -> Slot {
-        let conflicts = self.conflicts.borrow();
+        let conflicts = self.conflicts_by_slot.borrow();
         let counts = slots.iter().filter_map(|slot| Some((*slot, *conflicts.get(slot)?)));
         let most = counts.clone().map(|(_, count)| count).max().unwrap_or(0);
         let contested = counts.filter(|&(_, count)| count > most / 4).map(|(slot, _)| slot);
@@ -110,7 +110,7 @@ impl Coordination {
     }
 
     pub(crate) fn record_conflict(&self, slot: Slot) {
-        *self.conflicts.borrow_mut().entry(slot).or_default() += 1;
+        *self.conflicts_by_slot.borrow_mut().entry(slot).or_default() += 1;
         self.update_totals(|it| it.conflicts += 1);
     }
 

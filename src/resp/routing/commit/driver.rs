@@ -14,32 +14,32 @@ use super::legacy::SizeProbes;
 use crate::plan::{Step, Steps};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{
-    CallResult, Code, Failure, MemoryCharge, Refusal, Rope, Shared, UNANSWERED, UNREADABLE,
+    BAD_REPLY, CallResult, Code, Failure, MemoryCharge, Refusal, Rope, SharedBytes,
+    UNANSWERED_WRITE,
 };
 
 /// A transaction across groups, from its first attempt until its last lock is released.
 #[derive(Debug)]
 pub(crate) struct Commit {
-    shared: Rc<Coordination>,
-    machine: Coordinator<Rope, Failure>,
+    coordination: Rc<Coordination>,
+    coordinator: Coordinator<Rope, Failure>,
     /// The current attempt's trial run at the gateway, with the charge for its memory.
     trial_run: Option<(Rehearsal, MemoryCharge)>,
-    /// Present once the transaction prepares slot ranges in a cluster of version 4, whose commits have limits.
-    probes: Option<SizeProbes>,
+    /// The reads that check writes against cluster version 4's commit limits; set once slot ranges are prepared.
+    size_probes: Option<SizeProbes>,
     /// The total size of the responses that prepared slots have returned so far.
     reply_bytes: usize,
     /// The groups in which the primary slot should be; empty if any will do.
     preferred: Vec<GroupId>,
 }
 
-/// The clients on whose behalf a commit runs.
 #[derive(Debug)]
 pub(crate) enum Clients {
     OneClient,
     /// The work of one blocked client, which has waited since this time.
     WokenClient(WallTime),
     Batch,
-    /// The work of several clients that need not share a key. All of them need these groups.
+    /// Several clients whose transactions may share no key, but all need the listed groups.
     UnrelatedClients(Vec<GroupId>),
 }
 
@@ -55,7 +55,7 @@ impl Commit {
     /// Begins a commit. `call`: the script sources' prefix and the work. `slots`: the known slots, and any required
     /// primary.
     pub(crate) fn begin(
-        shared: Rc<Coordination>,
+        coordination: Rc<Coordination>,
         call: (Vec<u8>, Rope),
         slots: (&[Slot], Option<Slot>),
         (method, whose): (Method, Clients),
@@ -63,7 +63,7 @@ impl Commit {
     ) -> Self {
         let (since, is_woken) = match whose {
             Clients::WokenClient(since) => (since, true),
-            _ => (shared.next_start_time(steps.now, steps.wall_time), false),
+            _ => (coordination.next_start_time(steps.now, steps.wall_time), false),
         };
         let is_shared = matches!(whose, Clients::Batch | Clients::UnrelatedClients(_));
         let how = Start { since, method, is_woken, is_shared };
@@ -71,28 +71,29 @@ impl Commit {
             if let Clients::UnrelatedClients(common) = whose { common } else { Vec::new() };
         let mut trial_run = None;
         let mut host = GatewayHost {
-            shared: &shared,
+            shared: &coordination,
             preferred: &preferred,
             steps,
             trial_run: &mut trial_run,
         };
-        let machine = Coordinator::begin(call, slots, how, &mut host);
-        Self { shared, machine, trial_run, probes: None, reply_bytes: 0, preferred }
+        let coordinator = Coordinator::begin(call, slots, how, &mut host);
+        Self { coordination, coordinator, trial_run, size_probes: None, reply_bytes: 0, preferred }
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
     pub(crate) fn take_over(
-        shared: Rc<Coordination>,
+        coordination: Rc<Coordination>,
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut host = GatewayHost { shared: &shared, preferred: &[], steps, trial_run: &mut None };
-        let machine = Coordinator::take_over(left, &mut host);
+        let mut host =
+            GatewayHost { shared: &coordination, preferred: &[], steps, trial_run: &mut None };
+        let coordinator = Coordinator::take_over(left, &mut host);
         Self {
-            shared,
-            machine,
+            coordination,
+            coordinator,
             trial_run: None,
-            probes: None,
+            size_probes: None,
             reply_bytes: 0,
             preferred: Vec::new(),
         }
@@ -112,82 +113,81 @@ impl Commit {
             outcome =
                 outcome.and_then(|receipt| steps.account_reply(receipt, &mut self.reply_bytes));
         }
-        if let Some(probes) = &mut self.probes {
+        if let Some(probes) = &mut self.size_probes {
             outcome = outcome.and_then(|answer| probes.rewrite_response(slot, answer));
-        } else if !steps.rules.commits_without_limits()
+        } else if !steps.version_rules.commits_without_limits()
             && outcome.as_deref().ok().and_then(Answer::read) == Some(Answer::NeedsRuns)
         {
-            self.probes = Some(SizeProbes::default());
+            self.size_probes = Some(SizeProbes::default());
         }
-        let Self { shared, preferred, trial_run, .. } = self;
+        let Self { coordination: shared, preferred, trial_run, .. } = self;
         let mut host = GatewayHost { shared, preferred, steps, trial_run };
-        let result = self.machine.take(slot, outcome.map_err(cause_of), &mut host);
-        self.trial_run.take_if(|_| !self.machine.needs_rehearsal());
+        let result = self.coordinator.take(slot, outcome.map_err(failure_to_cause), &mut host);
+        self.trial_run.take_if(|_| !self.coordinator.needs_rehearsal());
         let result = result?;
         let trial_run = self.trial_run.take().filter(|_| result.is_ok());
-        let (runaways, notes) = (&self.shared.script_killer, &mut steps.script_events);
+        let (runaways, notes) = (&self.coordination.script_killer, &mut steps.script_events);
         let own = trial_run.and_then(|(it, _)| runaways.take_reply(it, steps.now, notes));
-        Some(own.map_or(result.map_err(failure_of), |own| {
+        Some(own.map_or(result.map_err(cause_to_failure), |own| {
             own.map(Into::into).map_err(Failure::from_error)
         }))
     }
 
     pub(crate) fn check_invariants(&self) {
-        self.machine.check_invariants();
+        self.coordinator.check_invariants();
     }
 
     /// Releases the transaction's locks if it needs a group that now seems down.
-    pub(crate) fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        let Self { shared, preferred, trial_run, .. } = self;
+    pub(crate) fn handle_outages(&mut self, steps: &mut Steps<'_>) {
+        let Self { coordination: shared, preferred, trial_run, .. } = self;
         let mut host = GatewayHost { shared, preferred, steps, trial_run };
-        self.machine.review_outages(&mut host);
+        self.coordinator.review_outages(&mut host);
     }
 
     /// Whether the transaction has no locks, and waits for a group that seems down.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.machine.is_stalled()
+        self.coordinator.is_stalled()
     }
 
     /// Whether the transaction is in its first attempt, and has had to wait for nothing.
     pub(crate) const fn has_never_waited(&self) -> bool {
-        self.machine.is_prompt()
+        self.coordinator.is_prompt()
     }
 
     /// Ends the transaction without an effect, unless its commit was sent. Returns whether it has.
     pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
-        let Self { shared, preferred, trial_run, .. } = self;
+        let Self { coordination: shared, preferred, trial_run, .. } = self;
         let mut host = GatewayHost { shared, preferred, steps, trial_run };
-        self.machine.maybe_abandon(&mut host)
+        self.coordinator.maybe_abandon(&mut host)
     }
 
-    /// Lets a stalled transaction make no further attempt.
+    /// Stops a stalled transaction from retrying.
     pub(crate) fn give_up(&mut self) {
-        self.machine.give_up();
+        self.coordinator.give_up();
     }
 
     /// Whether further work may join the transaction, because it has no locks and is about to begin again.
     pub(crate) const fn is_about_to_retry(&self) -> bool {
-        self.machine.is_yielding()
+        self.coordinator.is_yielding()
     }
 
     /// Replaces the transaction's call after more clients have joined.
-    pub(crate) fn extend(&mut self, call: (Vec<u8>, Rope), slots: &[Slot]) {
-        self.machine.extend(call, slots);
+    pub(crate) fn replace_call(&mut self, call: (Vec<u8>, Rope), slots: &[Slot]) {
+        self.coordinator.extend(call, slots);
     }
 
-    /// Whether the transaction has ended, and its keys are unlocked.
     pub(crate) const fn has_released_locks(&self) -> bool {
-        self.machine.has_released()
+        self.coordinator.has_released()
     }
 
     /// Whether only the record of the transaction's decision is left to remove.
     pub(crate) const fn is_cleaning_up(&self) -> bool {
-        self.machine.is_forgetting()
+        self.coordinator.is_forgetting()
     }
 }
 
-fn cause_of(failure: Failure) -> Cause<Failure> {
-    if failure == UNANSWERED {
+fn failure_to_cause(failure: Failure) -> Cause<Failure> {
+    if failure == UNANSWERED_WRITE {
         Cause::Uncertain(failure)
     } else if failure.is_unknown_call() || failure.code() == Code::Malformed {
         Cause::TooOld
@@ -196,12 +196,12 @@ fn cause_of(failure: Failure) -> Cause<Failure> {
     }
 }
 
-fn failure_of(cause: Cause<Failure>) -> Failure {
+fn cause_to_failure(cause: Cause<Failure>) -> Failure {
     match cause {
         Cause::Refused(failure) | Cause::Uncertain(failure) => failure,
         Cause::TooOld => Refusal::NoTxnSupport.into(),
-        Cause::Unreadable => UNREADABLE,
-        Cause::Held => Refusal::Locked.into(),
+        Cause::Unreadable => BAD_REPLY,
+        Cause::Held => Refusal::LockTimeout.into(),
         Cause::Endless => Refusal::TooManyRounds.into(),
         Cause::Unshared => Refusal::BatchFailed.into(),
         Cause::TimedOut => Failure::Rejected(Rejection::TimedOut),
@@ -250,19 +250,19 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn prepares_groups(&self) -> bool {
-        self.steps.rules.prepares_groups()
+        self.steps.version_rules.prepares_groups()
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
-        let &mut Steps { string_max, call_bytes_max, rules, .. } = self.steps;
+        let &mut Steps { string_max, call_bytes_max, version_rules, .. } = self.steps;
         let setting = RehearsalConfig {
             nonce: it.nonce,
-            primary: it.home,
+            primary_slot: it.home,
             slot_ranges: ranges.cloned(),
             string_bytes_max: string_max,
             call_bytes_max,
-            rules,
-            cache: self.shared.cache.clone(),
+            version_rules,
+            cache: self.shared.key_copy_cache.clone(),
         };
         let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
         *self.trial_run = Some((rehearsal, MemoryCharge::default()));
@@ -275,7 +275,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
             return Cue::Done;
         }
         let cue = rehearsal.resume(receipts, ResumeContext { now, has_locks, free_bytes: room });
-        *charge = self.shared.base_charge.new_charge(rehearsal.memory_bytes());
+        *charge = self.shared.empty_memory_charge.new_charge(rehearsal.memory_bytes());
         self.shared.charge_cache();
         if matches!(cue, Cue::Done) {
             self.shared.update_totals(|it| it.reads += 1);
@@ -290,7 +290,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     fn receipts_max(&self) -> Option<usize> {
         // A third of `call_bytes_max` is about 1 MiB. The simulator lowers `call_bytes_max`, so that small replies take the path of
         // large ones.
-        self.steps.rules.has_rehearsals().then_some(self.steps.call_bytes_max / 3)
+        self.steps.version_rules.has_rehearsals().then_some(self.steps.call_bytes_max / 3)
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> SlotPayloads {
@@ -330,16 +330,16 @@ impl Host<Rope> for GatewayHost<'_, '_> {
             Event::Met(slot) => self.shared.record_conflict(slot),
             Event::Fenced(slot, 0) => _ = self.shared.fences.borrow_mut().remove(&slot),
             Event::Fenced(slot, fence) => _ = self.shared.fences.borrow_mut().insert(slot, fence),
-            Event::Resolved => self.shared.update_totals(|it| it.resolved += 1),
+            Event::Resolved => self.shared.update_totals(|it| it.resolved_abandoned += 1),
         }
     }
 }
 
 impl Buffer for Rope {
-    type Piece = Shared;
+    type Piece = SharedBytes;
 
-    fn share(piece: &Shared, part: &[u8]) -> Shared {
-        piece.share(part)
+    fn share(piece: &SharedBytes, part: &[u8]) -> SharedBytes {
+        piece.slice_ref(part)
     }
 
     fn size(&self) -> usize {
@@ -350,7 +350,7 @@ impl Buffer for Rope {
         self.tail().extend_from_slice(bytes);
     }
 
-    fn add_piece(&mut self, piece: &Shared) {
+    fn add_piece(&mut self, piece: &SharedBytes) {
         self.push(piece.clone());
     }
 

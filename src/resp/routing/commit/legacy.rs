@@ -15,17 +15,17 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
 
-use crate::protocol::{CallResult, Refusal, Shared};
+use crate::protocol::{CallResult, Refusal, SharedBytes};
 
 /// The element and byte limits under which cluster version 4 applies the committed writes of a slot range.
-const ELEMENTS_MAX: i64 = 500_000;
-const BYTES_MAX: i64 = 128 << 20;
+const WRITE_ELEMENTS_MAX: i64 = 500_000;
+const WRITE_BYTES_MAX: i64 = 128 << 20;
 
 /// The maximum keys that one slot range may flush. It leaves a margin for session and watch records, which cannot be
 /// counted.
 const FLUSHED_KEYS_MAX: i64 = 400_000;
 
-/// The most keys of a `PFMERGE`. Each counts as 250 elements against [`ELEMENTS_MAX`].
+/// The most keys of a `PFMERGE`. Each counts as 250 elements against [`WRITE_ELEMENTS_MAX`].
 const PFMERGE_KEYS_MAX: usize = 2_000;
 
 /// The commands that measure a key's number of elements. Only the one for the key's type succeeds.
@@ -33,10 +33,10 @@ const LENGTH_PROBES: &[&[&str]] = &[&["HLEN"], &["LLEN"], &["SCARD"], &["XLEN"],
 
 /// The size probes of one transaction: for each slot range, the roles of its latest requests.
 #[derive(Debug, Default)]
-pub(super) struct SizeProbes(BTreeMap<Slot, Vec<Role>>);
+pub(super) struct SizeProbes(BTreeMap<Slot, Vec<RequestRole>>);
 
 #[derive(Clone, Copy, Debug)]
-enum Role {
+enum RequestRole {
     /// A request of the transaction itself, not a size probe.
     Own,
     /// A request of the transaction itself, whose arguments alone exceed the size limits.
@@ -48,18 +48,18 @@ enum Role {
 
 /// The requests for one slot range, each encoded as an argument.
 #[derive(Default)]
-struct Requests {
+struct RangeRequests {
     bytes: Vec<u8>,
-    roles: Vec<Role>,
+    roles: Vec<RequestRole>,
 }
 
 impl SizeProbes {
     /// Rewrites a step's response for the coordinator: adds size probes to requests, and strips their replies.
-    pub(super) fn rewrite_response(&mut self, slot: Slot, answer: Shared) -> CallResult {
+    pub(super) fn rewrite_response(&mut self, slot: Slot, answer: SharedBytes) -> CallResult {
         match (Answer::read(&answer), self.0.get(&slot)) {
             (Some(Answer::Needs(fence, needs)), _) => {
                 let probed: Vec<_> =
-                    needs.iter().map(|it| (it.0, Requests::with_probes(it.1))).collect();
+                    needs.iter().map(|it| (it.0, RangeRequests::with_probes(it.1))).collect();
                 let needs = probed.iter().map(|(slot, it)| (*slot, &it.bytes[..])).collect();
                 let answer = Answer::Needs(fence, needs).to_bytes();
                 self.0.extend(probed.into_iter().map(|(slot, it)| (slot, it.roles)));
@@ -73,7 +73,7 @@ impl SizeProbes {
     }
 }
 
-impl Requests {
+impl RangeRequests {
     fn with_probes(mut own: &[u8]) -> Self {
         let mut requests = Self::default();
         while let Some(request) = take_argument(&mut own) {
@@ -83,10 +83,12 @@ impl Requests {
     }
 
     fn add(&mut self, request: &[u8]) {
-        let Some(call) = arguments_of(request) else { return self.push(request, Role::Own) };
+        let Some(call) = arguments_of(request) else { return self.push(request, RequestRole::Own) };
         let (scope, args) = Scope::default().enter(&call);
         let name = if let [b"KEYSPACE", name, ..] = args { name } else { args[0] };
-        let Some(command) = Command::named(name) else { return self.push(request, Role::Own) };
+        let Some(command) = Command::named(name) else {
+            return self.push(request, RequestRole::Own);
+        };
         let of_keys = |reads: &[&[&str]]| {
             let keys = command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at]));
             let probes = keys.flat_map(|at| {
@@ -100,36 +102,36 @@ impl Requests {
                 self.add_probes(&(0..DATABASES).map(count).collect::<Vec<_>>(), FLUSHED_KEYS_MAX);
             }
             Id::PFMERGE if args.len() > PFMERGE_KEYS_MAX => {
-                return self.push(request, Role::TooLarge);
+                return self.push(request, RequestRole::TooLarge);
             }
             id if may_exceed_limits(id) => {
-                self.add_probes(&of_keys(LENGTH_PROBES), ELEMENTS_MAX);
-                self.add_probes(&of_keys(&[&["MEMORY", "USAGE"]]), BYTES_MAX);
+                self.add_probes(&of_keys(LENGTH_PROBES), WRITE_ELEMENTS_MAX);
+                self.add_probes(&of_keys(&[&["MEMORY", "USAGE"]]), WRITE_BYTES_MAX);
             }
             _ => {}
         }
-        self.push(request, Role::Own);
+        self.push(request, RequestRole::Own);
         // `RESTORE` is how `RENAME`, `COPY` and others bring a value to another slot.
         if command.id == Id::RESTORE {
-            self.add_probes(&of_keys(LENGTH_PROBES), ELEMENTS_MAX);
+            self.add_probes(&of_keys(LENGTH_PROBES), WRITE_ELEMENTS_MAX);
         }
     }
 
     fn add_probes(&mut self, probes: &[Vec<u8>], sum_max: i64) {
         let Some((last, others)) = probes.split_last() else { return };
         for probe in others {
-            self.push(probe, Role::Probe);
+            self.push(probe, RequestRole::Probe);
         }
-        self.push(last, Role::LastProbe(sum_max));
+        self.push(last, RequestRole::LastProbe(sum_max));
     }
 
-    fn push(&mut self, request: &[u8], role: Role) {
+    fn push(&mut self, request: &[u8], role: RequestRole) {
         push_argument(&mut self.bytes, request);
         self.roles.push(role);
     }
 }
 
-/// Whether a write may exceed the limits if its keys are large. The list is final, as version 4 gains no commands.
+/// Whether a command may exceed cluster version 4's write limits on large keys. That version gains no new commands.
 const fn may_exceed_limits(id: Id) -> bool {
     matches!(id, Id::LINSERT | Id::LREM | Id::LTRIM | Id::SORT | Id::SPOP | Id::XADD | Id::XTRIM)
         || matches!(id, Id::GEORADIUS | Id::GEORADIUSBYMEMBER | Id::GEOSEARCHSTORE)
@@ -139,22 +141,22 @@ const fn may_exceed_limits(id: Id) -> bool {
 }
 
 /// Strips the probes' replies from a slot range's response. Returns `None` if they show that a write is too large.
-fn without_probes(receipt: &[u8], roles: &[Role]) -> Option<Vec<u8>> {
+fn without_probes(receipt: &[u8], roles: &[RequestRole]) -> Option<Vec<u8>> {
     let (slot, mut rest) = receipt.split_at_checked(size_of::<u16>())?;
     let (mut answer, mut sum) = (Answer::Receipt(slot).to_bytes(), 0);
     let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
     for (role, (digest, reply)) in roles.iter().zip(replies) {
         match (role, reply) {
-            (Role::Own, _) => {
+            (RequestRole::Own, _) => {
                 answer.extend(digest.to_le_bytes());
                 push_argument(&mut answer, reply);
             }
             // A reply that starts with a zero byte means that the probe itself has exceeded a limit.
-            (Role::TooLarge, _) | (_, [0, ..]) => return None,
+            (RequestRole::TooLarge, _) | (_, [0, ..]) => return None,
             (_, [b':', digits @ ..]) => sum += decimal::read(digits.trim_ascii_end())?,
             _ => {}
         }
-        if let Role::LastProbe(sum_max) = *role
+        if let RequestRole::LastProbe(sum_max) = *role
             && std::mem::take(&mut sum) > sum_max
         {
             return None;

@@ -29,7 +29,7 @@ use crate::connection::Pending;
 use crate::context::Context;
 use crate::plan::Request;
 use crate::planted::{PlantedBug, is_planted};
-use crate::protocol::{CallResult, Failure, Refusal, UNANSWERED};
+use crate::protocol::{CallResult, Failure, Refusal, UNANSWERED_WRITE};
 
 /// The maximum number of concurrent trial runs at the gateway. Each has a stack, and may have an interpreter.
 const TRIAL_RUNS_MAX: usize = 256;
@@ -37,17 +37,17 @@ const TRIAL_RUNS_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct CommitMerger {
     /// The work that is in no batch yet, oldest first.
-    waiting: Vec<BatchMember>,
+    unbatched_work: Vec<BatchMember>,
     /// The keys and pipelines that batches in flight use, each with its batch.
-    in_use: Map<Resource, SharedBatch>,
+    batch_by_resource: Map<Resource, SharedBatch>,
     /// The keys and pipelines of decided batches that still have their locks, each with the number of such batches.
-    releasing: Map<Resource, usize>,
+    releasing_resources: Map<Resource, usize>,
     pool: CommitPool,
     /// The connections with batches that are suspended for an outage, each with the number of those batches.
-    paused: Map<ConnectionId, usize>,
+    suspended: Map<ConnectionId, usize>,
     /// The number of batches in flight that may need a trial run at the gateway, excluding suspended ones.
     trial_run_count: usize,
-    /// Work has been added since `take_batches` last looked at `waiting`.
+    /// Work has been added since `take_batches` last looked at `unbatched_work`.
     has_changed: bool,
     pub(crate) events: Rc<BatchEvents>,
 }
@@ -55,11 +55,11 @@ pub(crate) struct CommitMerger {
 /// The events of batches in flight that the merger has not handled yet.
 #[derive(Debug, Default)]
 pub(crate) struct BatchEvents {
-    pub(crate) decided: RefCell<Vec<(Batch, CallResult)>>,
+    pub(crate) decided_batches: RefCell<Vec<(Batch, CallResult)>>,
     /// The batches that have a single member, and wait for a group that seems down.
-    pub(crate) stalled: RefCell<Vec<SharedBatch>>,
+    pub(crate) stalled_batches: RefCell<Vec<SharedBatch>>,
     /// The keys and pipelines of decided batches that have released their last lock.
-    pub(crate) released: RefCell<Vec<Resource>>,
+    pub(crate) released_resources: RefCell<Vec<Resource>>,
     /// A batch in flight accepts new members again, or no longer throttles unrelated transactions.
     pub(crate) has_open_batch: Cell<bool>,
 }
@@ -87,7 +87,7 @@ impl CommitMerger {
             groups.dedup();
             groups
         });
-        self.waiting.push(BatchMember {
+        self.unbatched_work.push(BatchMember {
             queued_at: cx.now,
             job_id,
             step,
@@ -105,31 +105,33 @@ impl CommitMerger {
     /// Whether a script on one of these slots has just been committed across groups, and still has its locks.
     pub(crate) fn is_releasing(&self, slots: &[Slot]) -> bool {
         let need = |&slot| Resource::Key(KeyLock::of_slot(slot, LockMode::Exclusive));
-        !self.releasing.is_empty()
-            && slots.iter().any(|slot| self.releasing.contains_key(&need(slot)))
+        !self.releasing_resources.is_empty()
+            && slots.iter().any(|slot| self.releasing_resources.contains_key(&need(slot)))
     }
 
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
         self.has_changed
-            || !(self.in_use.is_empty() && self.paused.is_empty()) && self.events.concerns_batches()
-            || !self.releasing.is_empty() && !self.events.released.borrow().is_empty()
+            || !(self.batch_by_resource.is_empty() && self.suspended.is_empty())
+                && self.events.concerns_batches()
+            || !self.releasing_resources.is_empty()
+                && !self.events.released_resources.borrow().is_empty()
     }
 
-    /// Lets other connections use the keys of a batch of one member, unless it has ended meanwhile.
+    /// Frees the keys of a stalled single-transaction batch for other connections, unless the batch has ended.
     pub(crate) fn suspend(&mut self, batch: &mut Batch) {
         let ([member], false) = (&mut batch.members[..], batch.is_suspended) else { return };
         for need in member.resources.drain(..) {
-            self.in_use.remove(&need);
+            self.batch_by_resource.remove(&need);
         }
-        *self.paused.entry(member.pending.connection).or_default() += 1;
+        *self.suspended.entry(member.pending.connection).or_default() += 1;
         self.trial_run_count -= usize::from(batch.commit_method.may_rehearse());
         batch.is_suspended = true;
     }
 
-    /// Frees the keys of a decided batch, and returns its members with their outcomes. Its `RUN`s have been sent, and
-    /// the next batch's prepares follow them on the same channels. Reads do not, so a trial run at the gateway waits
-    /// until they are answered.
+    /// Frees the keys of a decided batch, and returns its members with their outcomes. Its commit messages (`RUN`) are
+    /// sent, and the next batch's prepares follow them on the same channels. Reads do not, so a trial run at the
+    /// gateway waits until they are answered.
     ///
     /// If the batch has timed out, so would the work that waits behind it. That fails too, if it has waited for half a timeout.
     pub(crate) fn finish_batch(
@@ -141,17 +143,17 @@ impl CommitMerger {
         self.pool.record_decision(cx.now, &batch);
         let aside = batch.is_suspended.then(|| batch.members[0].pending.connection);
         if let Some(connection) = aside {
-            let count = self.paused.remove(&connection).expect("it was set aside");
-            self.paused.extend((count > 1).then_some((connection, count - 1)));
+            let count = self.suspended.remove(&connection).expect("it was set aside");
+            self.suspended.extend((count > 1).then_some((connection, count - 1)));
         } else {
             self.trial_run_count -= usize::from(batch.commit_method.may_rehearse());
         }
         for need in batch.resources() {
-            self.in_use.remove(&need);
-            *self.releasing.entry(need).or_default() += 1;
+            self.batch_by_resource.remove(&need);
+            *self.releasing_resources.entry(need).or_default() += 1;
         }
         let mut doomed = Vec::new();
-        if outcome.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED) {
+        if outcome.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED_WRITE) {
             let stuck: Set<_> = batch.resources().collect();
             let is_doomed = |it: &mut BatchMember| {
                 let is_behind = aside == Some(it.pending.connection)
@@ -159,12 +161,12 @@ impl CommitMerger {
                 cx.now.since(it.queued_at).0 >= cx.settings.timeout.0 / 2 && is_behind
             };
             doomed.extend(
-                self.waiting
+                self.unbatched_work
                     .extract_if(.., is_doomed)
                     .map(|it| (it, Err(Refusal::QueueTimeout.into()))),
             );
         }
-        let mut outcomes = batch.outcomes(outcome);
+        let mut outcomes = batch.split_outcome(outcome);
         outcomes.rotate_left(usize::from(is_planted(PlantedBug::MergedRepliesSwapped)));
         let mut members: Vec<_> = batch.members.into_iter().zip(outcomes).collect();
         if matches!(members[0].1, Err(Failure::Refused(Refusal::BatchFailed))) {
@@ -178,7 +180,7 @@ impl CommitMerger {
     /// 1, 2, 4 and so on, so that one which must run alone does not force a separate commit on all others.
     fn requeue_pipelined(&mut self, members: &mut Vec<(BatchMember, CallResult)>) {
         let mut counts = Map::<_, usize>::default();
-        for member in members.iter().map(|it| &it.0).chain(&self.waiting) {
+        for member in members.iter().map(|it| &it.0).chain(&self.unbatched_work) {
             *counts.entry(member.pending.connection).or_default() += 1;
         }
         let ordered = members.extract_if(.., |(it, _)| counts[&it.pending.connection] > 1);
@@ -188,7 +190,7 @@ impl CommitMerger {
             groups: None,
             ..it
         });
-        self.waiting.splice(..0, ordered);
+        self.unbatched_work.splice(..0, ordered);
     }
 
     /// Batches the waiting work that can start, and returns the new batches. Later work cannot overtake work that still
@@ -196,42 +198,44 @@ impl CommitMerger {
     pub(crate) fn take_batches(&mut self, now: Time) -> Vec<SharedBatch> {
         self.has_changed = false;
         self.events.has_open_batch.set(false);
-        for need in self.events.released.take() {
-            let count = self.releasing.remove(&need).expect("its batch has ended");
-            self.releasing.extend((count > 1).then_some((need, count - 1)));
+        for need in self.events.released_resources.take() {
+            let count = self.releasing_resources.remove(&need).expect("its batch has ended");
+            self.releasing_resources.extend((count > 1).then_some((need, count - 1)));
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
         self.pool.begin_batching();
-        for mut member in std::mem::take(&mut self.waiting) {
-            if !self.paused.is_empty() && self.paused.contains_key(&member.pending.connection) {
-                self.waiting.push(member);
+        for mut member in std::mem::take(&mut self.unbatched_work) {
+            if !self.suspended.is_empty() && self.suspended.contains_key(&member.pending.connection)
+            {
+                self.unbatched_work.push(member);
                 continue;
             }
             let needs = &member.resources;
             member.is_contested = member.is_contested || self.is_contested(needs, &wanted);
-            let mut shared = needs.iter().filter_map(|need| self.in_use.get(need));
+            let mut shared = needs.iter().filter_map(|need| self.batch_by_resource.get(need));
             let found = shared.next().cloned();
             let fits = |batch: &SharedBatch| {
-                batch.borrow().accepts(&member) && shared.all(|other| Rc::ptr_eq(other, batch))
+                batch.borrow().accepts_member(&member)
+                    && shared.all(|other| Rc::ptr_eq(other, batch))
             };
             let may_rehearse = member.work.method.may_rehearse();
             let is_early = may_rehearse && self.trial_run_count >= TRIAL_RUNS_MAX
                 || member.work.method == Method::Rehearsed
-                    && needs.iter().any(|need| self.releasing.contains_key(need));
+                    && needs.iter().any(|need| self.releasing_resources.contains_key(need));
             if found.as_ref().is_none_or(fits)
                 && !is_early
                 && !needs.iter().any(|need| wanted.contains(need))
                 && let Some(batch) = found.or_else(|| self.find_batch(now, &member))
             {
                 batches.extend(batch.borrow().members.is_empty().then(|| batch.clone()));
-                self.in_use.extend(needs.iter().map(|&need| (need, batch.clone())));
+                self.batch_by_resource.extend(needs.iter().map(|&need| (need, batch.clone())));
                 let mut batch = batch.borrow_mut();
                 self.trial_run_count +=
                     usize::from(may_rehearse && !batch.commit_method.may_rehearse());
                 batch.add(member);
             } else {
                 wanted.extend(needs.iter().copied());
-                self.waiting.push(member);
+                self.unbatched_work.push(member);
             }
         }
         batches
@@ -240,7 +244,7 @@ impl CommitMerger {
     /// Whether a batch has one of these keys, or older work waits for one.
     fn is_contested(&self, needs: &[Resource], wanted: &Set<Resource>) -> bool {
         let mut keys = needs.iter().filter(|need| matches!(need, Resource::Key(_)));
-        keys.any(|key| self.in_use.contains_key(key) || wanted.contains(key))
+        keys.any(|key| self.batch_by_resource.contains_key(key) || wanted.contains(key))
     }
 
     /// Returns a pooled or empty batch for work that shares no key with any batch, or `None` if the work must wait.
@@ -251,14 +255,14 @@ impl CommitMerger {
         }
     }
 
-    /// When [`Self::mark_late`] is due.
+    /// When [`Self::mark_overdue_batches`] is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.pool.deadline()
     }
 
     /// Marks the batches of unrelated transactions that are overdue, and returns whether there are any.
-    pub(crate) fn mark_late(&mut self, now: Time) -> bool {
-        let has_late = self.pool.mark_late(now);
+    pub(crate) fn mark_overdue_batches(&mut self, now: Time) -> bool {
+        let has_late = self.pool.mark_overdue_batches(now);
         self.has_changed |= has_late;
         has_late
     }
@@ -267,7 +271,7 @@ impl CommitMerger {
 impl BatchEvents {
     fn concerns_batches(&self) -> bool {
         self.has_open_batch.get()
-            || !self.decided.borrow().is_empty()
-            || !self.stalled.borrow().is_empty()
+            || !self.decided_batches.borrow().is_empty()
+            || !self.stalled_batches.borrow().is_empty()
     }
 }

@@ -10,7 +10,7 @@ use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Time};
 use sunstar_kv::Rehearsal;
 
-const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+const KILLED_ERROR: &str = "ERR Script killed by user with SCRIPT KILL...";
 
 /// How long a kill request stays valid. `SCRIPT KILL` renews it for as long as it waits.
 const KILL_REQUEST_TTL: Micros = Micros::from_millis(250);
@@ -24,7 +24,7 @@ type KillId = (u64, u64);
 #[derive(Debug, Default)]
 pub(crate) struct ScriptKiller {
     /// The latest `KILL`s, each with the time at which this core first received it.
-    kills: RefCell<VecDeque<(KillId, Time)>>,
+    recent_kills: RefCell<VecDeque<(KillId, Time)>>,
     /// When the last kill request arrived, and how long a script must have run to be killed.
     kill_request: Cell<Option<(Time, Micros)>>,
     /// When a script running at this gateway was last killed, or stopped at its limit.
@@ -34,7 +34,7 @@ pub(crate) struct ScriptKiller {
 impl ScriptKiller {
     /// Returns when this core first received a `KILL`. A time derived from the sender's would vary with message delays.
     pub(crate) fn kill_received_at(&self, kill: KillId, now: Time) -> Time {
-        let mut kills = self.kills.borrow_mut();
+        let mut kills = self.recent_kills.borrow_mut();
         if let Some(&(_, at)) = kills.iter().find(|it| it.0 == kill) {
             return at;
         }
@@ -63,7 +63,7 @@ impl ScriptKiller {
         let is_due =
             rehearsal.script_time().is_some_and(|time| time >= threshold.max(now.since(at)));
         if is_due {
-            rehearsal.abandon(KILLED);
+            rehearsal.abandon(KILLED_ERROR);
         }
         is_due
     }

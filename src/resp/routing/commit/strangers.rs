@@ -19,9 +19,9 @@ use sunstar_txn::coordinator::Method;
 use super::batch::{Batch, BatchMember, PoolState, SharedBatch};
 
 /// The maximum weight (about its number of keys) of a batch of unrelated transactions. Heavier batches save little more.
-const WEIGHT_MAX: usize = 256;
+const POOLED_WEIGHT_MAX: usize = 256;
 
-/// Work waits while its groups average more batches in flight than this. Full or delayed batches do not count.
+/// The mean number of batches in flight per group above which a transaction waits. Full or delayed ones do not count.
 const BATCHES_AHEAD_MAX: usize = 1;
 
 /// A batch is overdue after this time, plus `OVERDUE_FACTOR` times the mean batch duration.
@@ -36,28 +36,34 @@ pub(super) struct CommitPool {
     /// The batches that are not overdue, oldest first. Those decided since `begin_batching` have no `pooling` state.
     batches: VecDeque<SharedBatch>,
     /// For each group, the unstarted batch whose transactions all need that group.
-    open: Map<GroupId, SharedBatch>,
+    unstarted: Map<GroupId, SharedBatch>,
     /// For each group, the number of its batches that count against `BATCHES_AHEAD_MAX`.
     in_flight: Map<GroupId, usize>,
-    weight_max: usize,
+    batch_weight_max: usize,
     /// A moving average of the time from a batch's start to its decision.
     mean_duration: Micros,
 }
 
 impl Default for CommitPool {
     fn default() -> Self {
-        let (batches, open, in_flight) = Default::default();
-        Self { batches, open, in_flight, weight_max: WEIGHT_MAX, mean_duration: Micros(0) }
+        let (batches, unstarted, in_flight) = Default::default();
+        Self {
+            batches,
+            unstarted,
+            in_flight,
+            batch_weight_max: POOLED_WEIGHT_MAX,
+            mean_duration: Micros(0),
+        }
     }
 }
 
 impl CommitPool {
     /// Counts the batches in flight. Call it before a series of [`Self::find_batch`].
     pub(super) fn begin_batching(&mut self) {
-        self.open.clear();
+        self.unstarted.clear();
         self.in_flight.clear();
         self.batches.retain(|batch| {
-            let Some(party) = &batch.borrow().pooling else { return false };
+            let Some(party) = &batch.borrow().pool_state else { return false };
             for &group in party.groups.iter().filter(|_| party.counts_toward_limit) {
                 *self.in_flight.entry(group).or_default() += 1;
             }
@@ -65,7 +71,7 @@ impl CommitPool {
         });
     }
 
-    /// The batch that a member which needs these groups is to join. A new one is empty. `None` if the member is to wait.
+    /// Returns the batch, perhaps a new one, for a transaction that needs these groups; `None` if it must wait.
     pub(super) fn find_batch(
         &mut self,
         now: Time,
@@ -73,27 +79,29 @@ impl CommitPool {
         groups: &[GroupId],
     ) -> Option<SharedBatch> {
         for group in groups {
-            let Some(shared) = self.open.get(group).cloned() else { continue };
+            let Some(shared) = self.unstarted.get(group).cloned() else { continue };
             let mut batch = shared.borrow_mut();
-            let is_alike =
-                batch.pooling.as_ref().is_some_and(|it| it.common == groups && it.groups == groups);
+            let is_alike = batch
+                .pool_state
+                .as_ref()
+                .is_some_and(|it| it.common == groups && it.groups == groups);
             if !is_alike && (member.is_contested || batch.is_contested()) {
                 continue;
             }
             let fits = batch.commit_method == Method::Drafted
-                && batch.weight + member.weight() <= self.weight_max
-                && batch.accepts(member);
-            let party = batch.pooling.as_mut().expect("strangers have begun the batch");
+                && batch.weight + member.weight() <= self.batch_weight_max
+                && batch.accepts_member(member);
+            let party = batch.pool_state.as_mut().expect("strangers have begun the batch");
             if fits {
                 for lost in party.common.extract_if(.., |it| groups.binary_search(it).is_err()) {
-                    self.open.remove(&lost);
+                    self.unstarted.remove(&lost);
                 }
                 party.has_unrelated_txns = true;
                 self.add_groups(party, groups);
                 return Some(shared.clone());
             }
             for closed in &party.common {
-                self.open.remove(closed);
+                self.unstarted.remove(closed);
             }
             party.counts_toward_limit = false;
             for &used in &party.groups {
@@ -110,15 +118,15 @@ impl CommitPool {
             return None;
         }
         let mut party = PoolState {
-            start: now,
+            started_at: now,
             common: groups.to_vec(),
-            weight_max: self.weight_max,
+            weight_max: self.batch_weight_max,
             counts_toward_limit: true,
             ..PoolState::default()
         };
         self.add_groups(&mut party, groups);
         let batch = Batch::open(Some(party));
-        self.open.extend(groups.iter().map(|&group| (group, batch.clone())));
+        self.unstarted.extend(groups.iter().map(|&group| (group, batch.clone())));
         self.batches.push_back(batch.clone());
         Some(batch)
     }
@@ -134,32 +142,34 @@ impl CommitPool {
 
     /// Updates the mean duration and the weight limit from a decided batch.
     pub(super) fn record_decision(&mut self, now: Time, batch: &Batch) {
-        let Some(party) = &batch.pooling else { return };
-        let took = now.since(party.start).min(DURATION_SAMPLE_MAX);
+        let Some(party) = &batch.pool_state else { return };
+        let took = now.since(party.started_at).min(DURATION_SAMPLE_MAX);
         self.mean_duration = Micros((7 * self.mean_duration.0 + took.0) / 8);
         if party.has_restarted && party.has_unrelated_txns {
-            // Batches that were in flight together must not each halve the limit.
-            self.weight_max = self.weight_max.min(party.weight_max / 2);
+            // Halve the weight limit that this batch started with, so that concurrent batches halve it only once.
+            self.batch_weight_max = self.batch_weight_max.min(party.weight_max / 2);
         } else if !party.has_restarted {
-            self.weight_max =
-                (self.weight_max + batch.weight / batch.members.len()).min(WEIGHT_MAX);
+            self.batch_weight_max =
+                (self.batch_weight_max + batch.weight / batch.members.len()).min(POOLED_WEIGHT_MAX);
         }
     }
 
     /// When the oldest batch becomes late.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let began =
-            self.batches.iter().find_map(|batch| Some(batch.borrow().pooling.as_ref()?.start))?;
+        let began = self
+            .batches
+            .iter()
+            .find_map(|batch| Some(batch.borrow().pool_state.as_ref()?.started_at))?;
         Some(began + Micros(OVERDUE_BASE_TIME.0 + OVERDUE_FACTOR * self.mean_duration.0))
     }
 
     /// Marks the batches that have become late, and returns whether there are any.
-    pub(super) fn mark_late(&mut self, now: Time) -> bool {
+    pub(super) fn mark_overdue_batches(&mut self, now: Time) -> bool {
         let count = self.batches.len();
         while self.deadline().is_some_and(|at| at <= now)
             && let Some(batch) = self.batches.pop_front()
         {
-            batch.borrow_mut().pooling.iter_mut().for_each(|party| party.is_late = true);
+            batch.borrow_mut().pool_state.iter_mut().for_each(|party| party.is_overdue = true);
         }
         self.batches.len() < count
     }

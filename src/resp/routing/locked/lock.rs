@@ -11,7 +11,7 @@ use sunstar_base::{ConnectionId, GroupId, Micros, Slot, Time};
 use sunstar_client::{self as client, Outcome};
 use sunstar_kv::KeyLock;
 use sunstar_txn::Step as Kind;
-use sunstar_txn::locks::{ACQUIRED_PREFIX, ANY_OWNER, Verb};
+use sunstar_txn::locks::{ACQUIRED_PREFIX, ANY_OWNER, LockOp};
 
 use super::recurring::{may_wake_waiter, recurring_keys};
 use crate::connection::{Pending, Queue, Reason, SequencerCall, Shape};
@@ -21,27 +21,26 @@ use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The approximate limit on the bytes of calls under one lock. All of them must reach the log before the lock expires.
-const BYTES_MAX: usize = 4 << 20;
+const LOCKED_BYTES_MAX: usize = 4 << 20;
 
-/// Once one group has locked its keys, the others have this long, plus `GRANT_GRACE_FACTOR` times what that group took.
-const GRACE: Micros = Micros::from_millis(100);
+/// The time left to other groups once one has granted the lock, plus `GRANT_GRACE_FACTOR` times that group's latency.
+const GRANT_GRACE_BASE: Micros = Micros::from_millis(100);
 const GRANT_GRACE_FACTOR: u64 = 4;
 
-/// The longest wait for any group's answer. After a longer one, the commands might arrive when the lock has lapsed.
+/// The timeout for a group to grant a lock. After a longer wait, the lock might expire before the commands arrive.
 const GRANT_TIMEOUT: Micros = Micros::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct PipelineLock {
     nonce: u64,
-    /// The lock's ticket in the groups' queues, if it waits its turn there.
+    /// The lock's ticket in the groups' lock queues; `None` if it is requested without queueing.
     pub(super) ticket: Option<u64>,
     phase: Phase,
-    /// When the current phase started.
     start: Time,
     pending: usize,
-    /// When the current phase ends, with the answers that have come by then.
+    /// When the current phase times out, and the lock proceeds with the responses received so far.
     deadline: Time,
-    /// The pipelines that share the lock, each with the index in `parts` for each of its commands.
+    /// The pipelines that share the lock, each with the index in `groups` for each of its commands.
     pub(super) members: Vec<(ConnectionId, Vec<usize>)>,
     keys: usize,
     bytes: usize,
@@ -66,7 +65,7 @@ struct GroupLock {
     /// remain.
     wakeup_keys: Vec<KeyLock>,
     /// The keys that the group has not granted, once it has answered.
-    refused: Option<Vec<KeyLock>>,
+    refused_keys: Option<Vec<KeyLock>>,
     /// The number of commands in flight under this group's lock.
     in_flight: usize,
     /// Whether the release must wait for the commands' outcomes, because it could otherwise overtake one of them.
@@ -91,7 +90,8 @@ impl PipelineLock {
     ) -> bool {
         let commands = queue.iter().take(count);
         let keys = self.keys + commands.clone().map(|it| queue.keys_of(it).len()).sum::<usize>();
-        if !self.members.is_empty() && (keys > KeyLock::LIST_MAX || self.bytes >= BYTES_MAX) {
+        if !self.members.is_empty() && (keys > KeyLock::LIST_MAX || self.bytes >= LOCKED_BYTES_MAX)
+        {
             return false;
         }
         let parts = commands.map(|command| {
@@ -130,11 +130,11 @@ impl PipelineLock {
             KeyLock::write_list(&part.wakeup_keys, &mut filled);
             let (call, shape) = match self.phase {
                 Phase::Queued => (
-                    Verb::QueueForLock.call(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]),
-                    SequencerCall::Queue(self.nonce),
+                    LockOp::QueueForLock.encode(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]),
+                    SequencerCall::JoinLockQueue(self.nonce),
                 ),
                 _ => (
-                    Verb::Lock.call(&[&self.nonce.to_le_bytes(), &ticket, &keys, &filled]),
+                    LockOp::Lock.encode(&[&self.nonce.to_le_bytes(), &ticket, &keys, &filled]),
                     SequencerCall::Lock(self.nonce, at),
                 ),
             };
@@ -142,8 +142,8 @@ impl PipelineLock {
             let sent = cx
                 .submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
             let pending = Pending {
-                shape: Shape::Sequenced(shape),
-                ..cx.detached_pending(AccessMode::Write.on(slot))
+                shape: Shape::ToSequencer(shape),
+                ..cx.detached_pending(AccessMode::Write.on_slot(slot))
             };
             cx.put_in_flight(sent.expect("its keys are few"), pending);
         }
@@ -153,21 +153,23 @@ impl PipelineLock {
     pub(super) fn handle_outcome(&mut self, call: SequencerCall, outcome: &Outcome<'_>, now: Time) {
         self.pending -= usize::from(matches!(
             (self.phase, call),
-            (Phase::Queued, SequencerCall::Queue(_)) | (Phase::Acquiring, SequencerCall::Lock(..))
+            (Phase::Queued, SequencerCall::JoinLockQueue(_))
+                | (Phase::Acquiring, SequencerCall::Lock(..))
         ));
         if let (Phase::Acquiring, SequencerCall::Lock(_, at), Outcome::Applied(applied)) =
             (self.phase, call, outcome)
         {
             let part = &mut self.groups[at as usize];
             part.group = applied.place.group;
-            part.refused = applied.value.strip_prefix(ACQUIRED_PREFIX).and_then(KeyLock::read_list);
-            self.deadline = self
-                .deadline
-                .min(now + Micros(GRACE.0 + GRANT_GRACE_FACTOR * now.since(self.start).0));
+            part.refused_keys =
+                applied.value.strip_prefix(ACQUIRED_PREFIX).and_then(KeyLock::read_list);
+            self.deadline = self.deadline.min(
+                now + Micros(GRANT_GRACE_BASE.0 + GRANT_GRACE_FACTOR * now.since(self.start).0),
+            );
         }
     }
 
-    /// Begins the next phase if it is time. Returns whether the members' commands are to be sent now.
+    /// Starts the next phase once all groups have responded or timed out. Returns whether to send the commands now.
     pub(super) fn advance(&mut self, cx: &mut Context) -> bool {
         if self.phase == Phase::Running || self.pending > 0 && cx.now < self.deadline {
             return false;
@@ -188,15 +190,15 @@ impl PipelineLock {
     /// Returns the time until which the core's next lock waits for this lock's release, so that it finds its keys free.
     /// The limit keeps a slow group from stalling pipelines that do not need it.
     pub(super) fn blocks_next_until(&self) -> Option<Time> {
-        let has_answer = self.groups.iter().any(|part| part.refused.is_some());
+        let has_answer = self.groups.iter().any(|part| part.refused_keys.is_some());
         (self.phase != Phase::Running).then_some(if has_answer {
             self.deadline
         } else {
-            self.start + GRACE
+            self.start + GRANT_GRACE_BASE
         })
     }
 
-    /// How long the commands under a lock that was granted just `now` may take, before others stop waiting for them.
+    /// Returns how long other pipelines wait for the commands under this lock, which was granted at `now`.
     pub(super) fn round_timeout(&self, now: Time) -> Micros {
         Micros(GRANT_GRACE_FACTOR * now.since(self.start).0).min(self.deadline.since(self.start))
     }
@@ -205,7 +207,7 @@ impl PipelineLock {
         self.groups.len()
     }
 
-    /// Cuts a pipeline's `parts` off at its first command whose keys were not granted, and counts the rest as in flight.
+    /// Truncates `parts` (one per command) at the first command whose lock was refused; counts those kept as in flight.
     pub(super) fn admit(
         &mut self,
         cx: &Context,
@@ -216,7 +218,7 @@ impl PipelineLock {
         let mut count = 0;
         for (&at, command) in parts.iter().zip(queue.iter()) {
             let (part, is_logged) = (&mut self.groups[at], is_written(command.slot));
-            let is_granted = part.refused.as_ref().is_some_and(|refused| {
+            let is_granted = part.refused_keys.as_ref().is_some_and(|refused| {
                 refused.is_empty()
                     || queue.keys_of(command).iter().all(|key| key.conflict_with(refused).is_none())
                     || is_planted(PlantedBug::ClaimsIgnored)
@@ -227,7 +229,7 @@ impl PipelineLock {
                 break;
             }
             part.delays_release |=
-                !is_logged || cx.calls.core.group_of(command.slot) != Some(part.group);
+                !is_logged || cx.calls.client.group_of(command.slot) != Some(part.group);
             part.in_flight += 1;
             count += 1;
         }

@@ -16,15 +16,14 @@ use crate::protocol::{CallResult, Failure};
 /// The maximum number of single-slot command sequences that are sent one by one, which is hardly slower than a lock.
 const SERIAL_SEQUENCES_MAX: usize = 3;
 
-/// Commands with their outcomes.
-pub(super) type Replies = Vec<(Pending, CallResult)>;
+pub(super) type Results = Vec<(Pending, CallResult)>;
 
 /// How a pipeline's next commands are sent, and how many of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Strategy {
-    /// The commands have one slot, and all read or all write, so they need no lock.
+    /// Send this many commands without a lock, because they share one slot and are all reads or all writes.
     OneSlot(usize),
-    /// The commands only read, and their replies are accepted as far as their keys have not changed lately.
+    /// Send this many reads without a lock, and accept their replies as far as their keys have not changed recently.
     OptimisticReads(usize),
     /// The commands' keys are locked first.
     Locked(usize),
@@ -37,16 +36,16 @@ pub(super) struct Pipeline {
     pub(super) in_flight: usize,
     /// Whether an earlier round has executed any command.
     has_progressed: bool,
-    /// The number of consecutive locks that were granted for only a few of the commands.
-    refusals: u8,
+    /// The number of consecutive lock requests that were granted for only a few of the pipeline's commands.
+    lock_refusals: u8,
     /// The number of single-slot sequences to send without locks, after even a queued lock was refused.
-    unlocked_runs: usize,
+    unlocked_sequences: usize,
     /// A group does not support optimistic reads yet, because it adopts a cluster version slightly after the gateway.
     has_outdated_group: bool,
     /// The commands that this round has taken from the queue, as they were admitted.
     sent_commands: Vec<Pending>,
     /// The nonce of this round's lock, and for each sent command the index of the group lock that covers it.
-    locked: Option<(u64, Vec<usize>)>,
+    lock: Option<(u64, Vec<usize>)>,
     /// The numbers of optimistic reads that this round has sent and accepted. Unaccepted ones stay in the queue.
     reads_sent: usize,
     reads_accepted: usize,
@@ -59,50 +58,51 @@ pub(super) struct Pipeline {
 struct FastRead {
     /// An entry of the read's group that was committed before any of the round's reads was sent.
     baseline_entry: (GroupId, Index),
-    /// The hits and misses that the read's outcome has reported.
-    lookups: i64,
+    /// The keyspace hits and misses that the read has reported, packed into one number.
+    hits_and_misses: i64,
     reply: Option<CallResult>,
 }
 
 impl Pipeline {
     /// Returns a command of this round, with its lock's nonce and the index of the group lock that covers it.
-    pub(super) fn command(&self, at: usize) -> (Pending, Option<(u64, usize)>) {
-        (self.sent_commands[at], self.locked.as_ref().map(|(nonce, parts)| (*nonce, parts[at])))
+    pub(super) fn sent_command(&self, at: usize) -> (Pending, Option<(u64, usize)>) {
+        (self.sent_commands[at], self.lock.as_ref().map(|(nonce, parts)| (*nonce, parts[at])))
     }
 
     /// Whether the next lock must wait in the groups' lock queues. That takes three round trips and is rarely shared,
     /// so a single refusal, usually a coincidence, does not trigger it.
     pub(super) const fn is_starved(&self) -> bool {
-        self.refusals >= 2
+        self.lock_refusals >= 2
     }
 
     /// Chooses how the next round is sent. The queue must have a command, and none may be in flight.
-    pub(super) fn choose(&mut self, cx: &Context, queue: &mut Queue) -> Strategy {
-        let window = commands_before_outage(cx, queue.window());
-        let mut runs = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
+    pub(super) fn choose_strategy(&mut self, cx: &Context, queue: &mut Queue) -> Strategy {
+        let window = commands_before_outage(cx, queue.send_window());
+        let mut runs = window.chunk_by(|a, b| a.slot == b.slot && a.is_read() == b.is_read());
         let first = runs.next().map_or(0, <[_]>::len);
-        let reads = window.iter().take_while(|it| it.reads()).count();
-        // Lock-free reads get a round of their own if they fill the window or are numerous.
-        let is_worth_round = reads == window.len() || reads >= WINDOW_MIN || self.unlocked_runs > 0;
+        let reads = window.iter().take_while(|it| it.is_read()).count();
+        // Send the leading reads separately and lock-free, if they fill the send window or are numerous.
+        let is_worth_round =
+            reads == window.len() || reads >= WINDOW_MIN || self.unlocked_sequences > 0;
         if self.has_outdated_group {
             Strategy::OneSlot(first)
         } else if reads > first && is_worth_round {
             Strategy::OptimisticReads(reads)
-        } else if self.unlocked_runs == 0
+        } else if self.unlocked_sequences == 0
             && cx.rules.has_locked_batches()
             && runs.nth(SERIAL_SEQUENCES_MAX - 1).is_some()
         {
             Strategy::Locked(window.len())
         } else {
-            self.unlocked_runs = self.unlocked_runs.saturating_sub(1);
+            self.unlocked_sequences = self.unlocked_sequences.saturating_sub(1);
             Strategy::OneSlot(first)
         }
     }
 
     pub(super) fn send_plain(&mut self, cx: &mut Context, queue: &mut Queue, count: usize) {
-        cx.calls.core.share_stream(true);
-        self.send_first(cx, queue, &[], count, Queued::reads);
-        cx.calls.core.share_stream(false);
+        cx.calls.client.share_stream(true);
+        self.send_first(cx, queue, &[], count, Queued::is_read);
+        cx.calls.client.share_stream(false);
     }
 
     /// Sends the first `count` commands as optimistic reads. `known`: the last log index that the gateway has seen of a
@@ -121,7 +121,7 @@ impl Pipeline {
             let group = cx.view.group_of(command.slot);
             self.pending_reads.push_back(FastRead {
                 baseline_entry: (group, known(group)),
-                lookups: 0,
+                hits_and_misses: 0,
                 reply: None,
             });
             send(cx, SequencerCall::ReadWithAge(at), command, &head, queue.call_of(command), true);
@@ -142,11 +142,12 @@ impl Pipeline {
         let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
         queue.record_attempts(asked, asked - count);
         let is_refused = count < asked && count <= SERIAL_SEQUENCES_MAX;
-        self.unlocked_runs =
+        self.unlocked_sequences =
             if is_refused && self.is_starved() { SERIAL_SEQUENCES_MAX + 1 } else { 0 };
-        self.refusals = if is_refused && !self.is_starved() { self.refusals + 1 } else { 0 };
-        self.locked = Some((nonce, parts));
-        self.send_first(cx, queue, &head, count, |it| it.reads() && !is_written(it.slot));
+        self.lock_refusals =
+            if is_refused && !self.is_starved() { self.lock_refusals + 1 } else { 0 };
+        self.lock = Some((nonce, parts));
+        self.send_first(cx, queue, &head, count, |it| it.is_read() && !is_written(it.slot));
     }
 
     /// Sends the first `count` commands with the prefix `head`. Those for which `stays_out` holds bypass the log as reads.
@@ -172,7 +173,7 @@ impl Pipeline {
     /// Records where an optimistic read was applied. If an unexpected group answered, its baseline index is invalid.
     pub(super) fn record_applied(&mut self, at: usize, applied: &Applied<'_>) {
         let Some(age) = self.pending_reads.get_mut(at - self.reads_accepted) else { return };
-        age.lookups = applied.number;
+        age.hits_and_misses = applied.number;
         if age.baseline_entry.0 != applied.place.group {
             age.baseline_entry.1 = Index::ZERO;
         }
@@ -187,12 +188,12 @@ impl Pipeline {
         queue: &mut Queue,
         at: usize,
         reply: CallResult,
-        replies: &mut Replies,
+        replies: &mut Results,
     ) -> i64 {
         let Some(age) = self.pending_reads.get_mut(at - self.reads_accepted) else { return 0 };
         age.reply = Some(reply);
         let mut all_lookups = 0;
-        while let Some(FastRead { baseline_entry, lookups, reply: Some(reply) }) =
+        while let Some(FastRead { baseline_entry, hits_and_misses, reply: Some(reply) }) =
             self.pending_reads.pop_front_if(|it| it.reply.is_some())
         {
             if reply.as_ref().is_err_and(Failure::is_unknown_call) {
@@ -204,13 +205,14 @@ impl Pipeline {
             let reply = reply.map(|bytes| match Answer::read(&bytes) {
                 Some(Answer::Stamped(changed, reply)) => {
                     is_old = changed <= baseline_entry.1.0 || is_planted(PlantedBug::AgesIgnored);
-                    bytes.share(reply)
+                    bytes.slice_ref(reply)
                 }
                 _ => bytes,
             });
             let command = queue.pop().expect("an aged read stays until it counts");
             replies.push((command.pending, reply));
-            (self.reads_accepted, all_lookups) = (self.reads_accepted + 1, all_lookups + lookups);
+            (self.reads_accepted, all_lookups) =
+                (self.reads_accepted + 1, all_lookups + hits_and_misses);
             if !is_old {
                 self.pending_reads.clear();
             }
@@ -219,13 +221,13 @@ impl Pipeline {
     }
 
     /// Ends a round that has nothing in flight: adapts the window, and fails the commands that an outage would stop.
-    pub(super) fn end_round(&mut self, cx: &Context, queue: &mut Queue, replies: &mut Replies) {
-        // Keep the window after the first round: its reads may have failed only because the known log indexes were stale.
+    pub(super) fn end_round(&mut self, cx: &Context, queue: &mut Queue, replies: &mut Results) {
+        // Do not adapt the send window to the first round: its reads may have failed only due to stale log indexes.
         if self.reads_sent > 0 && self.has_progressed {
             queue.record_attempts(self.reads_sent, self.reads_sent - self.reads_accepted);
         }
         self.has_progressed |= self.reads_accepted + self.sent_commands.len() > 0;
-        (self.reads_sent, self.reads_accepted, self.locked) = (0, 0, None);
+        (self.reads_sent, self.reads_accepted, self.lock) = (0, 0, None);
         self.sent_commands.clear();
         let hit = queue.end_round(&cx.view).into_iter();
         replies.extend(hit.map(|(it, rejection)| (it.pending, Err(Failure::Rejected(rejection)))));
@@ -251,8 +253,9 @@ fn send(
         let begun = client::Command::CallSlot { slot, call: head, reads };
         cx.submit_with_tail(begun, Some(&Tail::new(call.len(), &write)), Some(slot))
     };
-    let way = if command.reads() && !reads { AccessMode::LoggedRead } else { pending.access.mode };
-    let pending = Pending { shape: Shape::Sequenced(what), access: way.on(slot), ..pending };
+    let way =
+        if command.is_read() && !reads { AccessMode::LoggedRead } else { pending.access.mode };
+    let pending = Pending { shape: Shape::ToSequencer(what), access: way.on_slot(slot), ..pending };
     cx.put_in_flight(ticket.expect("a locked batch has only short calls"), pending);
 }
 

@@ -3,7 +3,6 @@
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_kv::KeyLock;
 
-/// Whether the command may add an element that a blocked client waits for.
 #[inline]
 pub(super) fn may_wake_waiter(command: &Command) -> bool {
     match command.id {

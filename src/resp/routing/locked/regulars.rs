@@ -38,8 +38,8 @@ impl ClosedLoopClients {
 
     /// Records that a connection's commands were sent under a lock, and should be answered by `until`.
     pub(super) fn begin_round(&mut self, state: &mut Connection, until: Time) {
-        if state.burst.pacing.is_closed_loop() {
-            state.burst.pacing.awaited_phase = Some(ClientPhase::Running);
+        if state.batch.pacing.is_closed_loop() {
+            state.batch.pacing.awaited_phase = Some(ClientPhase::Running);
             self.awaited.insert(state.id, until);
         }
     }
@@ -47,11 +47,11 @@ impl ClosedLoopClients {
     /// Records the end of a connection's round. `back_by`: the deadline for its next input, if its batch has ended too.
     /// Returns whether the next lock was waiting for this round.
     pub(super) fn end_round(&mut self, state: &mut Connection, back_by: Option<Time>) -> bool {
-        let was_awaited = state.burst.pacing.awaited_phase.take().is_some();
+        let was_awaited = state.batch.pacing.awaited_phase.take().is_some();
         // Do not wait for input from a client that is paused or disconnected.
         match back_by.filter(|_| was_awaited && !state.input.is_paused && !state.is_closed) {
             Some(back_by) => {
-                state.burst.pacing.awaited_phase = Some(ClientPhase::AwaitingInput);
+                state.batch.pacing.awaited_phase = Some(ClientPhase::AwaitingInput);
                 self.awaited.insert(state.id, back_by);
             }
             None => self.remove(state.id),
@@ -67,8 +67,8 @@ impl ClosedLoopClients {
     pub(super) fn expire_overdue(&mut self, cx: &mut Context) {
         for (connection, _) in self.awaited.extract_if(.., |_, until| *until <= cx.now) {
             if let Some(state) = cx.connections.get_mut(connection) {
-                state.burst.pacing.awaited_phase = None;
-                cx.outbox.ready.push_back(connection);
+                state.batch.pacing.awaited_phase = None;
+                cx.outbox.runnable.push_back(connection);
             }
         }
     }

@@ -7,7 +7,7 @@ use sunstar_client::{Outcome, Rejection};
 use sunstar_txn::locks::lock_queue_ticket;
 
 use super::lock::PipelineLock;
-use super::pipeline::{Pipeline, Replies, Strategy};
+use super::pipeline::{Pipeline, Results, Strategy};
 use super::regulars::ClosedLoopClients;
 use crate::connection::{Connections, Pending, Queue, SequencerCall, is_outage};
 use crate::context::Context;
@@ -15,40 +15,39 @@ use crate::plan::{AccessMode, Routing};
 use crate::protocol::{CallResult, Failure};
 use crate::routing::commit::Coordination;
 
-/// The commands per group at which a lock is requested without waiting for more, so that groups and gateway overlap.
+/// The queued commands per group at which a lock is requested at once, so that groups and gateway work in parallel.
 const FULL_LOCK_COMMANDS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
     pipelines: BTreeMap<ConnectionId, Pipeline>,
     /// The connections that have nothing in flight, and whose next round is yet to be chosen.
-    ready: Vec<ConnectionId>,
+    idle: Vec<ConnectionId>,
     /// The connections that wait for a lock, oldest first, each with the number of commands that it is to cover.
-    waiting: Vec<(ConnectionId, usize)>,
+    lock_waiters: Vec<(ConnectionId, usize)>,
     /// The locks that are not released yet, by nonce.
     locks: BTreeMap<u64, PipelineLock>,
     /// The log index of the latest reply from each group.
-    last_index: BTreeMap<GroupId, Index>,
+    last_log_indexes: BTreeMap<GroupId, Index>,
     /// The replies that `advance` has not returned yet.
-    replies: Replies,
-    closed_loop: ClosedLoopClients,
-    /// How many groups the last lock had.
-    last_groups: usize,
+    replies: Results,
+    closed_loop_clients: ClosedLoopClients,
+    last_lock_group_count: usize,
     is_due: bool,
     deadline: Option<Time>,
 }
 
 impl Sequencer {
-    pub(crate) fn add(&mut self, connection: ConnectionId) {
+    pub(crate) fn add_pipeline(&mut self, connection: ConnectionId) {
         let earlier = self.pipelines.insert(connection, Pipeline::default());
         assert!(earlier.is_none(), "{connection:?} has begun a burst before the last one ended");
-        self.ready.push(connection);
+        self.idle.push(connection);
         self.is_due = true;
     }
 
     /// Records that a client for which the next lock was waiting has sent input.
     pub(crate) fn on_client_input(&mut self, connection: ConnectionId) {
-        self.closed_loop.remove(connection);
+        self.closed_loop_clients.remove(connection);
         self.is_due = true;
     }
 
@@ -79,11 +78,11 @@ impl Sequencer {
         now: Time,
     ) -> Option<Pending> {
         if let Outcome::Applied(applied) = outcome {
-            self.last_index.insert(applied.place.group, applied.place.index);
+            self.last_log_indexes.insert(applied.place.group, applied.place.index);
         }
         let at = match call {
             SequencerCall::Command(at) | SequencerCall::ReadWithAge(at) => at,
-            SequencerCall::Queue(nonce) | SequencerCall::Lock(nonce, _) => {
+            SequencerCall::JoinLockQueue(nonce) | SequencerCall::Lock(nonce, _) => {
                 self.locks.get_mut(&nonce)?.handle_outcome(call, outcome, now);
                 self.is_due = true;
                 return None;
@@ -96,7 +95,7 @@ impl Sequencer {
             }
             return Some(sent);
         }
-        let (own, locked) = pipeline.command(at);
+        let (own, locked) = pipeline.sent_command(at);
         if let Some((nonce, part)) = locked
             && let Some(lock) = self.locks.get_mut(&nonce)
         {
@@ -106,8 +105,8 @@ impl Sequencer {
         self.end_command(connections, sent.connection);
         if is_last && let Some(state) = connections.get_mut(sent.connection) {
             let has_ended = !self.pipelines.contains_key(&state.id);
-            let back_by = has_ended.then(|| state.burst.pacing.record_batch_end(now, sent.start));
-            self.is_due |= self.closed_loop.end_round(state, back_by);
+            let back_by = has_ended.then(|| state.batch.pacing.record_batch_end(now, sent.start));
+            self.is_due |= self.closed_loop_clients.end_round(state, back_by);
         }
         let failure = match outcome {
             Outcome::Applied(_) => None,
@@ -154,14 +153,14 @@ impl Sequencer {
             // The pipeline is removed at once, because this outcome lets the connection begin its next batch.
             self.pipelines.remove(&connection);
         } else {
-            self.ready.push(connection);
+            self.idle.push(connection);
             self.is_due = true;
         }
     }
 
     /// Sends all locks and commands that can go now. Returns the replies that are due.
-    pub(crate) fn advance(&mut self, cx: &mut Context, shared: &Coordination) -> Replies {
-        self.closed_loop.expire_overdue(cx);
+    pub(crate) fn advance(&mut self, cx: &mut Context, shared: &Coordination) -> Results {
+        self.closed_loop_clients.expire_overdue(cx);
         let mut locks = std::mem::take(&mut self.locks);
         locks.retain(|&nonce, lock| {
             if lock.advance(cx) {
@@ -170,20 +169,20 @@ impl Sequencer {
             !lock.release(cx)
         });
         self.locks = locks;
-        for connection in std::mem::take(&mut self.ready) {
+        for connection in std::mem::take(&mut self.idle) {
             self.start_next_round(cx, connection);
         }
         for is_queued in [true, false] {
             self.maybe_lock(cx, shared, is_queued);
         }
         let frees = self.locks.values().filter_map(PipelineLock::blocks_next_until);
-        let frees = frees.filter(|&at| at > cx.now && !self.waiting.is_empty());
+        let frees = frees.filter(|&at| at > cx.now && !self.lock_waiters.is_empty());
         self.deadline = self
             .locks
             .values()
             .filter_map(PipelineLock::deadline)
             .chain(frees)
-            .chain(self.closed_loop.deadline())
+            .chain(self.closed_loop_clients.deadline())
             .min();
         self.is_due = false;
         std::mem::take(&mut self.replies)
@@ -197,13 +196,13 @@ impl Sequencer {
                 self.pipelines.remove(&connection);
                 return;
             }
-            let seen = |group| self.last_index.get(&group).copied().unwrap_or_default();
-            match pipeline.choose(cx, queue) {
+            let seen = |group| self.last_log_indexes.get(&group).copied().unwrap_or_default();
+            match pipeline.choose_strategy(cx, queue) {
                 Strategy::OneSlot(count) => pipeline.send_plain(cx, queue, count),
                 Strategy::OptimisticReads(count) => {
                     pipeline.send_optimistic(cx, queue, count, seen)
                 }
-                Strategy::Locked(count) => self.waiting.push((connection, count)),
+                Strategy::Locked(count) => self.lock_waiters.push((connection, count)),
             }
         });
     }
@@ -217,7 +216,7 @@ impl Sequencer {
         let is_meant =
             |connection: ConnectionId| self.pipelines[&connection].is_starved() == is_queued;
         if self.locks.values().any(goes_first)
-            || !self.waiting.iter().any(|it| is_meant(it.0))
+            || !self.lock_waiters.iter().any(|it| is_meant(it.0))
             || !is_queued && self.awaits_clients(cx)
         {
             return;
@@ -226,7 +225,7 @@ impl Sequencer {
         let ticket = is_queued
             .then(|| lock_queue_ticket(shared.next_start_time(cx.now, cx.wall_time()).0, nonce));
         let mut lock = PipelineLock::new(nonce, ticket);
-        self.waiting.retain(|&(it, count)| {
+        self.lock_waiters.retain(|&(it, count)| {
             !(is_meant(it) && lock.maybe_add(&cx.view, it, cx.connections.queue_of(it), count))
         });
         lock.send_requests(cx);
@@ -236,11 +235,11 @@ impl Sequencer {
     /// Whether the next lock is delayed for clients of the previous lock that are expected to send more commands at once.
     fn awaits_clients(&self, cx: &Context) -> bool {
         let is_regular =
-            |id| cx.connections.get(id).is_some_and(|it| it.burst.pacing.is_closed_loop());
-        !self.closed_loop.is_empty()
-            && self.waiting.iter().map(|it| it.1).sum::<usize>()
-                < FULL_LOCK_COMMANDS * self.last_groups
-            && self.waiting.iter().all(|it| is_regular(it.0))
+            |id| cx.connections.get(id).is_some_and(|it| it.batch.pacing.is_closed_loop());
+        !self.closed_loop_clients.is_empty()
+            && self.lock_waiters.iter().map(|it| it.1).sum::<usize>()
+                < FULL_LOCK_COMMANDS * self.last_lock_group_count
+            && self.lock_waiters.iter().all(|it| is_regular(it.0))
     }
 
     /// Sends the commands under a granted lock. All groups get them in the same order, one pipeline after another.
@@ -254,7 +253,7 @@ impl Sequencer {
         let (members, mut written) = (std::mem::take(&mut lock.members), SlotSet::new());
         for (connection, parts) in &members {
             let commands = cx.connections.queue_of(*connection).iter().take(parts.len());
-            commands.filter(|it| !it.reads()).for_each(|it| written.insert(it.slot));
+            commands.filter(|it| !it.is_read()).for_each(|it| written.insert(it.slot));
         }
         let is_written = |slot| written.contains(slot);
         for (connection, mut parts) in members {
@@ -263,15 +262,15 @@ impl Sequencer {
                     (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
                 lock.admit(cx, queue, &mut parts, is_written);
                 shared.update_totals(|it| it.conflicts += u64::from(parts.len() < count));
-                self.ready.extend(parts.is_empty().then_some(connection));
+                self.idle.extend(parts.is_empty().then_some(connection));
                 pipeline.send_locked(cx, queue, nonce, parts, count, is_written);
             });
             if lock.ticket.is_none()
                 && self.pipelines[&connection].in_flight > 0
                 && let Some(state) = cx.connections.get_mut(connection)
             {
-                self.closed_loop.begin_round(state, cx.now + lock.round_timeout(cx.now));
-                self.last_groups = lock.group_count();
+                self.closed_loop_clients.begin_round(state, cx.now + lock.round_timeout(cx.now));
+                self.last_lock_group_count = lock.group_count();
             }
         }
     }
@@ -280,15 +279,15 @@ impl Sequencer {
     /// a place in the next lock, or the groups' answers to its lock.
     pub(crate) fn check_invariants(&self, connections: &Connections) {
         for state in connections.iter() {
-            let is_queued = state.burst.queue.as_ref().is_some_and(|queue| !queue.is_empty());
-            let is_left = is_queued && state.burst.routing() == Routing::Locked;
+            let is_queued = state.batch.queue.as_ref().is_some_and(|queue| !queue.is_empty());
+            let is_left = is_queued && state.batch.routing() == Routing::Locked;
             assert!(!is_left || self.pipelines.contains_key(&state.id), "{:?} is left", state.id);
         }
         for (&id, pipeline) in &self.pipelines {
-            let company = connections.get(id).map(|state| state.burst.routing());
+            let company = connections.get(id).map(|state| state.batch.routing());
             assert_eq!(company, Some(Routing::Locked), "the burst of {id:?}");
             let members = self.locks.values().flat_map(|lock| &lock.members).map(|it| it.0);
-            let all = self.ready.iter().copied().chain(self.waiting.iter().map(|it| it.0));
+            let all = self.idle.iter().copied().chain(self.lock_waiters.iter().map(|it| it.0));
             let places = all.chain(members).filter(|&it| it == id).count();
             assert_eq!(places + usize::from(pipeline.in_flight > 0), 1, "{id:?}: {pipeline:?}");
         }
@@ -298,6 +297,6 @@ impl Sequencer {
 /// Calls `act` with mutable access to both a connection's queue and the context that owns the connection.
 fn with_queue(cx: &mut Context, id: ConnectionId, act: impl FnOnce(&mut Context, &mut Queue)) {
     let mut state = cx.connections.take_out(id).expect("it has commands in flight");
-    act(cx, state.burst.queue.as_mut().expect("a queue stays until its burst ends"));
+    act(cx, state.batch.queue.as_mut().expect("a queue stays until its burst ends"));
     cx.connections.put_back(state);
 }

@@ -1,4 +1,4 @@
-//! The arguments of a blocking command, and the calls that stand for it on some of its keys.
+//! Parses a blocking command's arguments, and builds the calls that run it on a subset of its keys.
 
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::scope::Scope;
@@ -8,7 +8,7 @@ use sunstar_wire::resp::elements_of;
 
 use crate::connection::{Connection, TIMED_OUT};
 use crate::plan::{Traits, Work, block_timeout};
-use crate::protocol::{Args, INNER_INDEX, keys};
+use crate::protocol::{Args, ONCE_INNER_INDEX, keys};
 
 /// The shortest timeout of a blocking command, in seconds.
 const TIMEOUT_MIN: &[u8] = b"0.001";
@@ -16,7 +16,7 @@ const TIMEOUT_MIN: &[u8] = b"0.001";
 /// The smallest timeout in seconds whose deadline would overflow a millisecond timestamp.
 const TIMEOUT_OVERFLOW: f64 = 9.223_37e15;
 
-type Ids = Vec<Vec<u8>>;
+type StreamIds = Vec<Vec<u8>>;
 
 /// A blocking command, such as `BLPOP` or `XREAD BLOCK`, with its parsed arguments.
 pub(crate) struct BlockingCommand<'a> {
@@ -24,7 +24,7 @@ pub(crate) struct BlockingCommand<'a> {
     pub(super) args: Args<'a>,
     pub(super) keys: Vec<&'a [u8]>,
     /// The key, token and sequence of the `ONCE` that wraps the command.
-    pub(super) once: Option<[&'a [u8]; 3]>,
+    pub(super) once_args: Option<[&'a [u8]; 3]>,
     /// The command's timeout, where zero means for ever, or the error for a malformed one.
     pub(super) timeout: Result<Micros, &'static str>,
     scope: Scope,
@@ -38,19 +38,19 @@ impl<'a> BlockingCommand<'a> {
             Id::BLMPOP | Id::BZMPOP => parse_timeout(&args.text(1)),
             _ => parse_timeout(&args.text(args.len() - 1)),
         };
-        let (keys, scope) = (keys::of(command, args).collect(), Scope::of(state.modes.database));
-        Self { command, args, keys, once: None, timeout, scope }
+        let (keys, scope) = (keys::find(command, args).collect(), Scope::of(state.modes.database));
+        Self { command, args, keys, once_args: None, timeout, scope }
     }
 
     /// The blocking command `inner` in the arguments of `ONCE`.
     pub(crate) fn parse_once(state: &Connection, inner: &'static Command, args: Args<'a>) -> Self {
-        let once = Some([1, 2, 3].map(|at| args.at(at)));
-        Self { once, ..Self::parse(state, inner, args.skip(INNER_INDEX)) }
+        let once_args = Some([1, 2, 3].map(|at| args.at(at)));
+        Self { once_args, ..Self::parse(state, inner, args.skip(ONCE_INNER_INDEX)) }
     }
 
     /// Whether the command has nothing but keys and a timeout, which the gateway can check by itself.
-    pub(super) const fn is_plain(&self) -> bool {
-        self.once.is_none() && self.command.has(Flags::PLAIN_POP)
+    pub(super) const fn has_only_keys_and_timeout(&self) -> bool {
+        self.once_args.is_none() && self.command.has(Flags::PLAIN_POP)
     }
 
     pub(super) const fn is_move(&self) -> bool {
@@ -74,28 +74,30 @@ impl<'a> BlockingCommand<'a> {
     /// The command's call as the client has sent it, with each `$` resolved.
     pub(super) fn full_call(&self, last_ids: &[Vec<u8>]) -> Vec<u8> {
         if self.reads_streams() && !last_ids.is_empty() {
-            return self.streams_call(&(0..self.keys.len()).collect::<Vec<_>>(), last_ids);
+            return self.stream_read_call(&(0..self.keys.len()).collect::<Vec<_>>(), last_ids);
         }
-        self.call(self.args.iter_from(1))
+        self.encode_call(self.args.iter_from(1))
     }
 
     /// Returns the call that pops from these of the command's keys, with the minimum timeout.
     pub(super) fn pop_from(&self, keys: &[&[u8]]) -> Vec<u8> {
         if !matches!(self.command.id, Id::BLMPOP | Id::BZMPOP) {
-            return self.call([keys, &[TIMEOUT_MIN]].concat());
+            return self.encode_call([keys, &[TIMEOUT_MIN]].concat());
         }
         let options: Vec<_> = self.args.iter_from(3 + self.keys.len()).collect();
-        self.call([&[TIMEOUT_MIN, keys.len().to_string().as_bytes()], keys, &options].concat())
+        self.encode_call(
+            [&[TIMEOUT_MIN, keys.len().to_string().as_bytes()], keys, &options].concat(),
+        )
     }
 
     /// The call that a watcher of the keys at these positions waits with. Without any positions, the watcher waits until
     /// `ONCE` has answered another copy of the command.
     pub(super) fn watcher_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
-        match self.once {
+        match self.once_args {
             Some([_, token, sequence]) if positions.is_empty() => {
                 call_of([b"ONCE", token, sequence])
             }
-            _ if self.reads_streams() => self.streams_call(positions, last_ids),
+            _ if self.reads_streams() => self.stream_read_call(positions, last_ids),
             _ if self.is_move() => {
                 self.scope.around(&call_of([b"BLPOP", self.keys[0], TIMEOUT_MIN]))
             }
@@ -106,13 +108,13 @@ impl<'a> BlockingCommand<'a> {
     /// Builds a transaction that reads the last entry of each stream given as `$`. The reads are atomic, or a client
     /// could see only half of another transaction. If other streams have IDs, the command itself runs last, so that it
     /// does not block if those have entries.
-    pub(super) fn last_entries(&self) -> Option<Work> {
+    pub(super) fn last_entries_read(&self) -> Option<Work> {
         let (mut calls, mut work) =
             (Vec::new(), Work { traits: Traits::TRANSACTION, ..Work::default() });
         for (key, _) in self
             .keys
             .iter()
-            .zip(self.ids())
+            .zip(self.stream_ids())
             .filter(|it| self.command.id == Id::XREAD && it.1 == b"$")
         {
             push_argument(
@@ -122,7 +124,7 @@ impl<'a> BlockingCommand<'a> {
             work.slots.push(Slot::of_key(key));
             work.key_counts.push(1);
         }
-        if !calls.is_empty() && self.has_ids() {
+        if !calls.is_empty() && self.has_stream_ids() {
             push_argument(&mut calls, &self.full_call(&[]));
             work.slots.extend(self.keys.iter().map(|key| Slot::of_key(key)));
             work.key_counts.push(self.keys.len());
@@ -130,36 +132,41 @@ impl<'a> BlockingCommand<'a> {
         (!calls.is_empty()).then(|| Work { calls: calls.into(), ..work })
     }
 
-    /// Parses the reply to [`Self::last_entries`]: the IDs, and the command's own reply if it found entries. A wrong
+    /// Parses the reply to [`Self::last_entries_read`]: the IDs, and the command's own reply if it found entries. A wrong
     /// type is left to a later attempt, which may have another error to report first.
-    pub(super) fn read_last_entries<'r>(&self, reply: &'r [u8]) -> Option<(Ids, Option<&'r [u8]>)> {
+    pub(super) fn read_last_entries<'r>(
+        &self,
+        reply: &'r [u8],
+    ) -> Option<(StreamIds, Option<&'r [u8]>)> {
         let id_in = |entries: &[u8]| {
             let line = entries.split(|&byte| byte == b'\n').nth(3);
             line.map_or(&b"0-0"[..], <[u8]>::trim_ascii_end).to_vec()
         };
         let mut replies = elements_of(reply)?;
-        let own = replies.pop_if(|_| self.has_ids()).filter(|it| *it != TIMED_OUT && it[0] != b'-');
+        let own = replies
+            .pop_if(|_| self.has_stream_ids())
+            .filter(|it| *it != TIMED_OUT && it[0] != b'-');
         Some((replies.into_iter().map(id_in).collect(), own))
     }
 
     /// For a pop or a move: one read that shows whether any of its sources may have an element.
-    pub(super) fn source_check(&self) -> Option<Work> {
+    pub(super) fn source_keys_probe(&self) -> Option<Work> {
         // A pop that has blocked skips a key of another type, but a move would fail, so a move checks the type.
         let name: &[u8] = if self.is_move() { b"TYPE" } else { b"EXISTS" };
         (!self.reads_streams()).then(|| {
             let call = self.scope.around(&call_of([name].iter().chain(self.source_keys())));
             let slots = self.source_keys().iter().map(|key| Slot::of_key(key)).collect();
-            Work::command(call.into(), slots, Traits::READS)
+            Work::single(call.into(), slots, Traits::READS)
         })
     }
 
-    /// Whether the reply to [`Self::source_check`] justifies a final attempt.
+    /// Whether the reply to [`Self::source_keys_probe`] justifies a final attempt.
     pub(super) fn has_source(&self, reply: &[u8]) -> bool {
         if self.is_move() { reply == b"+list\r\n" } else { reply != b":0\r\n" }
     }
 
-    fn has_ids(&self) -> bool {
-        self.ids().any(|id| id != b"$")
+    fn has_stream_ids(&self) -> bool {
+        self.stream_ids().any(|id| id != b"$")
     }
 
     /// Returns one read for each awaited key, which shows whether that key has an element.
@@ -172,17 +179,17 @@ impl<'a> BlockingCommand<'a> {
                 .collect();
         }
         let look = |(&key, id): (&&[u8], &[u8])| {
-            self.call([&self.options()[..], &[b"COUNT", b"1", b"STREAMS", key, id]].concat())
+            self.encode_call([&self.options()[..], &[b"COUNT", b"1", b"STREAMS", key, id]].concat())
         };
         self.keys.iter().zip(self.resolved_ids(last_ids)).map(look).collect()
     }
 
-    fn streams_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
+    fn stream_read_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
         let (ids, mut words) = (self.resolved_ids(last_ids), self.options());
         words.push(b"STREAMS");
         words.extend(positions.iter().map(|&at| self.keys[at]));
         words.extend(positions.iter().map(|&at| ids[at]));
-        self.call(words)
+        self.encode_call(words)
     }
 
     /// The command's arguments before `STREAMS`.
@@ -192,16 +199,16 @@ impl<'a> BlockingCommand<'a> {
 
     fn resolved_ids<'s>(&'s self, last_ids: &'s [Vec<u8>]) -> Vec<&'s [u8]> {
         let mut last_ids = last_ids.iter();
-        self.ids()
+        self.stream_ids()
             .map(|id| (id == b"$").then(|| last_ids.next()).flatten().map_or(id, Vec::as_slice))
             .collect()
     }
 
-    fn ids(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    fn stream_ids(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         self.args.iter_from(self.args.len() - self.keys.len())
     }
 
-    fn call<'w>(&self, words: impl IntoIterator<Item = &'w [u8]>) -> Vec<u8> {
+    fn encode_call<'w>(&self, words: impl IntoIterator<Item = &'w [u8]>) -> Vec<u8> {
         self.scope
             .around(&[call_of([self.command.name.to_ascii_uppercase()]), call_of(words)].concat())
     }

@@ -16,7 +16,7 @@ use sunstar_txn::guests::JoinRequest;
 use super::command::BlockingCommand;
 use super::tries::{current_wait, keep_waiting};
 use super::watchers;
-use crate::blocking::join;
+use crate::blocking::wait_in_key_queue;
 use crate::connection::{Connection, WaitPhase};
 use crate::context::Context;
 use crate::protocol::Verdict;
@@ -30,7 +30,7 @@ impl Router {
         command: &BlockingCommand<'_>,
     ) -> bool {
         cx.rules.serves_guests()
-            && command.once.is_none()
+            && command.once_args.is_none()
             && !command.reads_streams()
             && state.tracking.is_none()
     }
@@ -48,12 +48,12 @@ impl Router {
         let wait = current_wait(state);
         wait.phase = WaitPhase::InKeyQueue(position);
         // The client's other registrations still report its timeout, and any key that is reserved for it meanwhile.
-        watchers::renew(cx, connection, wait);
+        watchers::renew_watchers(cx, connection, wait);
         let watcher = wait.watchers.iter().find(|it| it.key_positions.contains(&position));
         let watcher = watcher.map(|it| (it.slot, it.id.as_bytes())).expect("it was invited");
         let seat = JoinRequest { watcher, earlier_keys: command.keys[..earlier].to_vec() }.encode();
         let call =
             if command.is_move() { command.full_call(&[]) } else { command.pop_from(&[key]) };
-        keep_waiting(join(cx, state, command.command, Slot::of_key(key), seat, call))
+        keep_waiting(wait_in_key_queue(cx, state, command.command, Slot::of_key(key), seat, call))
     }
 }

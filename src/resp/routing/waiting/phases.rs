@@ -7,10 +7,10 @@ use super::tries::current_wait;
 use super::watchers::{self, Wakeup};
 use crate::blocking::new_wait_id;
 use crate::connection::{
-    Cancel, Connection, MultiWait, OUTAGE_WAIT_MAX, SHORT_MAX, TIMED_OUT, WaitPhase,
+    Cancel, Connection, MultiWait, OUTAGE_WAIT_MAX, SHORT_COMMAND_MAX, TIMED_OUT, WaitPhase,
 };
 use crate::context::Context;
-use crate::protocol::{NO_MAJORITY, UNANSWERED, UNREADABLE, Verdict, write_encoded};
+use crate::protocol::{BAD_REPLY, NO_MAJORITY, UNANSWERED_WRITE, Verdict, write_encoded};
 use crate::routing::state::Router;
 
 impl Router {
@@ -24,8 +24,8 @@ impl Router {
         match command.timeout {
             // Only plain pops fail here. Other commands fail in their first attempt, which checks arguments in Redis'
             // order.
-            Err(error) if command.is_plain() => return state.fail(error),
-            _ if command.args.size() > SHORT_MAX => {
+            Err(error) if command.has_only_keys_and_timeout() => return state.fail(error),
+            _ if command.args.size() > SHORT_COMMAND_MAX => {
                 return cx.reject(
                     state,
                     state.command().container(),
@@ -42,44 +42,46 @@ impl Router {
             return reply_cancelled(state, ending);
         }
         match (wait.phase, outcome) {
-            (_, Some(Err(error))) if error.is_outage() || error == UNANSWERED => {
-                wait_out(cx, state, command)
+            (_, Some(Err(error))) if error.is_outage() || error == UNANSWERED_WRITE => {
+                on_outage(cx, state, command)
             }
-            (WaitPhase::Serving(position), Some(Err(_))) => {
-                self.try_up_to(cx, state, command, position, false)
+            (WaitPhase::ServingQueue(position), Some(Err(_))) => {
+                self.try_keys(cx, state, command, position, false)
             }
             (_, Some(Err(error))) => state.fail(&error.to_string()),
             (WaitPhase::ResolvingIds, Some(Ok(reply))) => {
                 let Some((ids, found)) = command.read_last_entries(&reply) else {
-                    return state.fail(&UNREADABLE.to_string());
+                    return state.fail(&BAD_REPLY.to_string());
                 };
                 // `ONCE` and caching clients cannot use this reply, because only a real attempt is recorded or tracked.
                 if let Some(found) =
-                    found.filter(|_| command.once.is_none() && state.tracking.is_none())
+                    found.filter(|_| command.once_args.is_none() && state.tracking.is_none())
                 {
                     return state.reply(|writer| write_encoded(found, writer));
                 }
                 for watcher in &mut wait.watchers {
                     watcher.command = command.watcher_call(&watcher.key_positions, &ids);
                 }
-                wait.last_ids = Some(ids);
-                self.watch(cx, state, command)
+                wait.last_stream_ids = Some(ids);
+                self.start_watchers(cx, state, command)
             }
             (WaitPhase::ConfirmingEmpty, Some(Ok(reply))) if !command.has_source(&reply) => {
                 reply_cancelled(state, Cancel::Timeout)
             }
             (WaitPhase::ConfirmingEmpty, Some(Ok(_))) => self.final_attempt(cx, state, command),
             // Time out after an empty final pop. Otherwise a source key of another type would trigger retries forever.
-            (WaitPhase::FinalAttempt, None) if command.is_pop() && command.once.is_none() => {
+            (WaitPhase::FinalAttempt, None) if command.is_pop() && command.once_args.is_none() => {
                 reply_cancelled(state, Cancel::Timeout)
             }
-            (WaitPhase::Checking, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
-                self.try_up_to(cx, state, command, u32::from_le_bytes(position) as usize, false)
+            (WaitPhase::ReadKeys, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
+                self.try_keys(cx, state, command, u32::from_le_bytes(position) as usize, false)
             }
-            (WaitPhase::Checking | WaitPhase::Trying { has_all_keys: true }, _) => {
-                self.watch(cx, state, command)
+            (WaitPhase::ReadKeys | WaitPhase::Executing { has_all_keys: true }, _) => {
+                self.start_watchers(cx, state, command)
             }
-            _ if wait.has_waited && cx.rules.has_watchers() => self.watch(cx, state, command),
+            _ if wait.has_waited && cx.rules.has_watchers() => {
+                self.start_watchers(cx, state, command)
+            }
             _ => self.begin_wait(cx, state, command),
         }
     }
@@ -95,26 +97,26 @@ impl Router {
             state.blocking.last_pop_slot.take().filter(|_| self.policy.is_atomic(state.mode()));
         let wait = current_wait(state);
 
-        if command.command.is_read() && command.once.is_none() {
+        if command.command.is_read() && command.once_args.is_none() {
             return self.check_keys(cx, state, command);
         }
         // Only running the command shows whether it is malformed, or whether `ONCE` has answered it before.
-        if !command.is_plain() && wait.phase == WaitPhase::New
+        if !command.has_only_keys_and_timeout() && wait.phase == WaitPhase::New
             || command.reads_streams()
-            || command.once.is_some()
+            || command.once_args.is_some()
         {
             return self.try_all_keys(cx, state, command);
         }
         // Try the key of the previous pop at once, so that busy workers share commits. Reading first would wait for its
         // locks.
         match command.keys.iter().position(|key| Some(Slot::of_key(key)) == last) {
-            Some(position @ 1..) => self.try_up_to(cx, state, command, position, false),
+            Some(position @ 1..) => self.try_keys(cx, state, command, position, false),
             _ => self.check_keys(cx, state, command),
         }
     }
 
     /// Sets up the command's watchers after it has found nothing, and acts on what they report.
-    fn watch(
+    fn start_watchers(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -124,9 +126,9 @@ impl Router {
             state.is_closing = true;
             return Verdict::Wait;
         }
-        if current_wait(state).identity.is_none() {
+        if current_wait(state).id_and_rank.is_none() {
             current_wait(state).may_share_pops = Self::may_share_pops(cx, state, command);
-            current_wait(state).identity = Some((
+            current_wait(state).id_and_rank = Some((
                 new_wait_id(cx, state),
                 self.coordination.next_start_time(cx.now, cx.wall_time()),
             ));
@@ -138,17 +140,17 @@ impl Router {
         let left = time_left(cx, wait, command, Micros(0));
         wait.deadline = Time(cx.now.0.saturating_add(left.unwrap_or_default().0));
         watchers::create(cx, wait, command);
-        if wait.last_ids.is_none()
-            && let Some(work) = command.last_entries()
+        if wait.last_stream_ids.is_none()
+            && let Some(work) = command.last_entries_read()
         {
-            // The watchers go first, so that any entry added after this read finds them waiting.
-            watchers::renew(cx, connection, wait);
+            // Register the watchers before reading the last stream IDs, so that no entry added later is missed.
+            watchers::renew_watchers(cx, connection, wait);
             return self.run_attempt(cx, state, WaitPhase::ResolvingIds, work);
         }
         (wait.phase, wait.has_waited) = (WaitPhase::Watching, true);
         match (watchers::take_wakeup(cx, wait, command), left) {
             (Wakeup::Ready(position, serves), _) => {
-                self.try_up_to(cx, state, command, position, serves)
+                self.try_keys(cx, state, command, position, serves)
             }
             (Wakeup::ReservedForOther(position), Some(_)) => {
                 self.join_key_queue(cx, state, command, position)
@@ -156,21 +158,21 @@ impl Router {
             (Wakeup::Failed(error), _) => state.fail(&error.to_string()),
             // A final attempt produces the reply, because only attempts are recorded by `ONCE` or tracked for a caching
             // client.
-            (_, None) if command.once.is_some() || is_tracked => {
+            (_, None) if command.once_args.is_some() || is_tracked => {
                 self.final_attempt(cx, state, command)
             }
             (Wakeup::Nothing | Wakeup::ReservedForOther(_), _)
                 if wait.watchers.iter().any(|it| !it.is_final_call || it.ticket.is_some()) =>
             {
-                watchers::renew(cx, connection, wait);
+                watchers::renew_watchers(cx, connection, wait);
                 Verdict::Wait
             }
             // Confirm with one atomic read that all keys are empty. The groups checked at different times, so they may
             // have missed an element moved by `BLMOVE`, or one left after a younger client's reservation.
             (Wakeup::Nothing | Wakeup::ReservedForOther(_), None)
-                if wait.unwatched == 0
+                if wait.unwatched_keys == 0
                     && is_atomic
-                    && let Some(work) = command.source_check() =>
+                    && let Some(work) = command.source_keys_probe() =>
             {
                 watchers::cancel_all(cx, wait);
                 self.run_attempt(cx, state, WaitPhase::ConfirmingEmpty, work)
@@ -181,8 +183,8 @@ impl Router {
     }
 }
 
-/// Lets a wait outlast an outage, because workers exit on errors that they do not know. Frees its reserved keys.
-fn wait_out(cx: &mut Context, state: &mut Connection, command: &BlockingCommand<'_>) -> Verdict {
+/// Keeps a client blocked during an outage, as job workers exit on unknown errors. Frees the keys reserved for it.
+fn on_outage(cx: &mut Context, state: &mut Connection, command: &BlockingCommand<'_>) -> Verdict {
     watchers::cancel_all(cx, current_wait(state));
     state.is_closing |= state.input.has_ended;
     if time_left(cx, current_wait(state), command, OUTAGE_WAIT_MAX).is_some() {
@@ -194,7 +196,7 @@ fn wait_out(cx: &mut Context, state: &mut Connection, command: &BlockingCommand<
 
 fn back_off(cx: &mut Context, state: &mut Connection) -> Verdict {
     current_wait(state).phase = WaitPhase::BackingOff;
-    cx.try_later(state)
+    cx.postpone_briefly(state)
 }
 
 fn reply_cancelled(state: &mut Connection, ending: Cancel) -> Verdict {

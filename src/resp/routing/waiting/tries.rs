@@ -2,10 +2,10 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
-use sunstar_txn::guests::SERVE;
+use sunstar_txn::guests::SERVE_COMMAND;
 
 use super::command::BlockingCommand;
-use crate::blocking::{block, new_wait};
+use crate::blocking::{new_wait, submit_blocking};
 use crate::connection::{Connection, MultiWait, PopReply, TIMED_OUT, WaitPhase};
 use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, Step, Steps, Traits, Work};
@@ -18,7 +18,6 @@ struct KeyCheck {
     has_waited: bool,
     /// The position of the first key that has an element, or an error that the next attempt will report.
     first_ready: Option<u32>,
-    /// The failure of a key's read.
     error: Option<Failure>,
 }
 
@@ -30,9 +29,11 @@ impl Router {
         command: &BlockingCommand<'_>,
     ) -> Verdict {
         let wait = current_wait(state);
-        wait.phase = WaitPhase::Checking;
-        let (calls, has_waited) =
-            (command.key_checks(wait.last_ids.as_deref().unwrap_or_default()), wait.has_waited);
+        wait.phase = WaitPhase::ReadKeys;
+        let (calls, has_waited) = (
+            command.key_checks(wait.last_stream_ids.as_deref().unwrap_or_default()),
+            wait.has_waited,
+        );
         self.begin_multi_step(
             cx,
             state,
@@ -54,7 +55,7 @@ impl Router {
         command: &BlockingCommand<'_>,
     ) -> Verdict {
         let work = work_for_all_keys(current_wait(state), command);
-        self.try_work(cx, state, command, WaitPhase::Trying { has_all_keys: true }, work)
+        self.try_work(cx, state, command, WaitPhase::Executing { has_all_keys: true }, work)
     }
 
     /// Runs the command a last time, at its timeout. The outcome is the reply.
@@ -70,7 +71,7 @@ impl Router {
 
     /// Tries the command because the key at `position` has an element. A pop takes from an earlier key if that has one
     /// too. `serves`: the transaction also pops for other clients queued on that key.
-    pub(super) fn try_up_to(
+    pub(super) fn try_keys(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -80,8 +81,8 @@ impl Router {
     ) -> Verdict {
         if command.is_move() && serves {
             let work = work_for_all_keys(current_wait(state), command);
-            let work = Work { primary: Some(work.slots[0]), ..work };
-            return self.try_work(cx, state, command, WaitPhase::Serving(position), work);
+            let work = Work { primary_slot: Some(work.slots[0]), ..work };
+            return self.try_work(cx, state, command, WaitPhase::ServingQueue(position), work);
         }
         if !command.is_pop() {
             return self.try_all_keys(cx, state, command);
@@ -89,22 +90,22 @@ impl Router {
         let keys = &command.keys
             [if self.policy.is_atomic(state.mode()) { 0 } else { position }..=position];
         let (call, phase) =
-            (command.pop_from(keys).into(), WaitPhase::Trying { has_all_keys: false });
+            (command.pop_from(keys).into(), WaitPhase::Executing { has_all_keys: false });
         let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
-        if let ([slot], None) = (&slots[..], command.once) {
+        if let ([slot], None) = (&slots[..], command.once_args) {
             current_wait(state).phase = phase;
-            return keep_waiting(block(cx, state, command.command, *slot, false, &call));
+            return keep_waiting(submit_blocking(cx, state, command.command, *slot, false, &call));
         }
         // Make the popped key's slot the primary. The prepares are then predictable, so many workers' pops can share a
         // commit.
-        let primary = slots.last().copied();
-        let phase = if serves { WaitPhase::Serving(position) } else { phase };
+        let primary_slot = slots.last().copied();
+        let phase = if serves { WaitPhase::ServingQueue(position) } else { phase };
         self.try_work(
             cx,
             state,
             command,
             phase,
-            Work { primary, ..Work::command(call, slots, Traits::empty()) },
+            Work { primary_slot, ..Work::single(call, slots, Traits::empty()) },
         )
     }
 
@@ -116,7 +117,7 @@ impl Router {
         phase: WaitPhase,
         mut work: Work,
     ) -> Verdict {
-        if let Some([key, token, sequence]) = command.once {
+        if let Some([key, token, sequence]) = command.once_args {
             let sequence =
                 [sequence, if phase == WaitPhase::FinalAttempt { b"" } else { b"?" }].concat();
             let inner = std::mem::replace(
@@ -126,18 +127,23 @@ impl Router {
             work.calls.append(&inner);
             work.slots.insert(0, Slot::of_key(key));
             work = Work {
-                primary: Some(work.slots[0]),
-                ..Work::command(work.calls, work.slots, Traits::ONCE)
+                primary_slot: Some(work.slots[0]),
+                ..Work::single(work.calls, work.slots, Traits::ONCE)
             };
         } else if !command.is_move() && !command.command.is_read() {
             // Track the popped element so that it can be pushed back. A move needs no tracking: its element is safe in
             // the destination.
             let wait = new_wait(cx, state, work.slots[0], &work.calls);
             let popped = PopReply { wait, reply: Vec::new().into(), is_recorded: false };
-            state.prefetch.get_or_insert_default().popped = Some(popped);
+            state.prefetch.get_or_insert_default().pop_reply = Some(popped);
         }
-        if let (WaitPhase::Serving(_), Some((name, _))) = (phase, &current_wait(state).identity) {
-            let pop = std::mem::replace(&mut work.calls, call_of([SERVE, name.as_bytes()]).into());
+        if let (WaitPhase::ServingQueue(_), Some((name, _))) =
+            (phase, &current_wait(state).id_and_rank)
+        {
+            let pop = std::mem::replace(
+                &mut work.calls,
+                call_of([SERVE_COMMAND, name.as_bytes()]).into(),
+            );
             work.calls.append(&pop);
         }
         self.run_attempt(cx, state, phase, work)
@@ -153,7 +159,7 @@ impl Router {
         let wait = current_wait(state);
         wait.phase = phase;
         let waiting_since =
-            wait.identity.as_ref().filter(|_| cx.rules.has_watchers()).map(|&(_, since)| since);
+            wait.id_and_rank.as_ref().filter(|_| cx.rules.has_watchers()).map(|&(_, since)| since);
         keep_waiting(self.execute(
             cx,
             state,
@@ -169,8 +175,8 @@ pub(super) fn current_wait(state: &mut Connection) -> &mut MultiWait {
 
 fn work_for_all_keys(wait: &MultiWait, command: &BlockingCommand<'_>) -> Work {
     let slots = command.keys.iter().map(|key| Slot::of_key(key)).collect();
-    Work::command(
-        command.full_call(wait.last_ids.as_deref().unwrap_or_default()).into(),
+    Work::single(
+        command.full_call(wait.last_stream_ids.as_deref().unwrap_or_default()).into(),
         slots,
         Traits::empty(),
     )

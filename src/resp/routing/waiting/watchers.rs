@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_client as client;
-use sunstar_txn::guests::{FIRST, INVITED, JOINABLE};
-use sunstar_txn::locks::{READY, Verb, WAITING_PREFIX};
+use sunstar_txn::guests::{FIRST_WAITER, INVITED, JOINABLE_ID_SUFFIX};
+use sunstar_txn::locks::{KEY_READY, LockOp, WAITING_PREFIX};
 
 use super::command::BlockingCommand;
 use crate::connection::{Cancel, MultiWait, Pending, Shape, WaitPhase, Watcher};
@@ -22,7 +22,7 @@ pub(super) enum Wakeup {
     Ready(usize, bool),
     /// The key at this position has an element for the client, but is reserved for one that is ahead of it.
     ReservedForOther(usize),
-    /// A group cannot take a watcher just now.
+    /// A group cannot register the blocked client in its wait queues at the moment.
     Refused,
     Failed(Failure),
 }
@@ -33,19 +33,25 @@ pub(super) fn create(cx: &mut Context, wait: &mut MultiWait, command: &BlockingC
     let has_failures = has_failures(cx);
     let is_down = |key: &[u8]| has_failures && cx.view.seems_down(Slot::of_key(key));
     let usable = match command.keys.iter().position(|key| is_down(key)) {
-        _ if !cx.rules.has_watchers() || command.once.is_some_and(|[key, ..]| is_down(key)) => 0,
+        _ if !cx.rules.has_watchers()
+            || command.once_args.is_some_and(|[key, ..]| is_down(key)) =>
+        {
+            0
+        }
         Some(position) if command.is_pop() => position,
         Some(_) => 0,
         None => command.source_keys().len(),
     };
     let unwatched = command.source_keys().len() - usable;
-    if std::mem::replace(&mut wait.unwatched, unwatched) == unwatched && !wait.watchers.is_empty() {
+    if std::mem::replace(&mut wait.unwatched_keys, unwatched) == unwatched
+        && !wait.watchers.is_empty()
+    {
         return;
     }
     cancel_all(cx, wait);
 
-    add_by(wait, command, 0..usable, |slot| cx.view.group_of(slot).0);
-    if let Some([key, ..]) = command.once.filter(|_| usable > 0) {
+    add_grouped_watchers(wait, command, 0..usable, |slot| cx.view.group_of(slot).0);
+    if let Some([key, ..]) = command.once_args.filter(|_| usable > 0) {
         add(wait, command, Slot::of_key(key), Vec::new());
     }
 }
@@ -60,14 +66,18 @@ pub(super) fn take_wakeup(
         match watcher.outcome.take() {
             Some(Ok(answer)) => {
                 let after = |head| reported_position(&answer, head, &watcher);
-                let own = after(READY).map(|it| (it, false)).or(after(FIRST).map(|it| (it, true)));
+                let own = after(KEY_READY)
+                    .map(|it| (it, false))
+                    .or(after(FIRST_WAITER).map(|it| (it, true)));
                 ready = ready.into_iter().chain(own).min();
                 invited = invited.into_iter().chain(after(INVITED)).min();
             }
             // The watcher's slots are moving apart, so each slot gets a watcher of its own.
             Some(Err(Failure::SlotElsewhere)) => {
-                cancel(cx, &watcher);
-                add_by(wait, command, watcher.key_positions, |slot| slot.number().into());
+                cancel_watcher(cx, &watcher);
+                add_grouped_watchers(wait, command, watcher.key_positions, |slot| {
+                    slot.number().into()
+                });
                 continue;
             }
             Some(Err(error))
@@ -90,9 +100,9 @@ pub(super) fn take_wakeup(
     }
 }
 
-/// Sends a call for each watcher that has none in flight, unless it has made its last one.
-pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut MultiWait) {
-    let since = wait.identity.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
+/// Renews a blocked client's registration in each group, unless a call is in flight or the final one was sent.
+pub(super) fn renew_watchers(cx: &mut Context, connection: ConnectionId, wait: &mut MultiWait) {
+    let since = wait.id_and_rank.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
     let left_ms = wait.deadline.since(cx.now).0.div_ceil(1_000);
     let is_due =
         |it: &&mut Watcher| it.ticket.is_none() && it.outcome.is_none() && !it.is_final_call;
@@ -100,7 +110,7 @@ pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut Multi
         watcher.is_final_call = left_ms == 0;
         let (slot, mut call) = (
             watcher.slot,
-            Verb::Watch.call(&[watcher.id.as_bytes(), &since, &left_ms.to_le_bytes()]),
+            LockOp::Watch.encode(&[watcher.id.as_bytes(), &since, &left_ms.to_le_bytes()]),
         );
         call.extend_from_slice(&watcher.command);
         let ticket =
@@ -111,7 +121,7 @@ pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut Multi
             Pending {
                 connection,
                 shape: Shape::Watcher,
-                ..cx.detached_pending(AccessMode::Write.on(slot))
+                ..cx.detached_pending(AccessMode::Write.on_slot(slot))
             },
         );
     }
@@ -125,7 +135,7 @@ pub(crate) fn handle_watcher_outcome(
     ticket: usize,
     outcome: Result<Vec<u8>, Failure>,
 ) {
-    cx.calls.core.hurry(ticket as u64, false);
+    cx.calls.client.hurry(ticket as u64, false);
     let Some(mut state) = cx.connections.take_out(connection) else { return };
     if let Some(wait) = &mut state.blocking.cross_group
         && let Some(watcher) = wait.watchers.iter_mut().find(|it| it.ticket == Some(ticket))
@@ -139,18 +149,20 @@ pub(crate) fn handle_watcher_outcome(
             _ => false,
         };
         let is_calm = outcome.as_ref().is_ok_and(is_no_news)
-            && wait.unwatched == 0
+            && wait.unwatched_keys == 0
             && cx.now < wait.deadline
             && !has_failures(cx);
         (watcher.ticket, state.client.last_active) = (None, cx.now);
         if is_calm && !state.is_postponed {
-            renew(cx, connection, wait);
+            renew_watchers(cx, connection, wait);
         } else {
             watcher.outcome = Some(outcome);
-            cx.outbox.ready.push_back(connection);
-            if let Some(guest) = state.blocking.blocked.as_mut().filter(|it| it.rank.is_some()) {
+            cx.outbox.runnable.push_back(connection);
+            if let Some(guest) =
+                state.blocking.in_group.as_mut().filter(|it| it.queue_rank.is_some())
+            {
                 guest.cancel.get_or_insert(Cancel::Timeout);
-                cx.calls.core.hurry(guest.ticket as u64, true);
+                cx.calls.client.hurry(guest.step_ticket as u64, true);
             }
         }
     }
@@ -169,18 +181,18 @@ pub(crate) fn end_cross_group_wait(cx: &mut Context, wait: Option<Box<MultiWait>
 }
 
 pub(super) fn cancel_all(cx: &mut Context, wait: &mut MultiWait) {
-    wait.watchers.drain(..).for_each(|watcher| cancel(cx, &watcher));
+    wait.watchers.drain(..).for_each(|watcher| cancel_watcher(cx, &watcher));
 }
 
-fn cancel(cx: &mut Context, watcher: &Watcher) {
+fn cancel_watcher(cx: &mut Context, watcher: &Watcher) {
     if let Some(ticket) = watcher.ticket {
-        cx.calls.core.hurry(ticket as u64, true);
+        cx.calls.client.hurry(ticket as u64, true);
     }
-    cx.send_unawaited(watcher.slot, &Verb::Unwatch.call(&[watcher.id.as_bytes()]));
+    cx.send_unawaited(watcher.slot, &LockOp::Unwatch.encode(&[watcher.id.as_bytes()]));
 }
 
 /// Adds one watcher for each set of these keys whose slots have the same `part`.
-fn add_by(
+fn add_grouped_watchers(
     wait: &mut MultiWait,
     command: &BlockingCommand<'_>,
     positions: impl IntoIterator<Item = usize>,
@@ -197,11 +209,15 @@ fn add_by(
 }
 
 fn add(wait: &mut MultiWait, command: &BlockingCommand<'_>, slot: Slot, key_positions: Vec<usize>) {
-    wait.serial += 1;
-    let name = wait.identity.as_ref().map_or("", |(name, _)| name);
-    let id = format!("{name}/{}{}", wait.serial, if wait.may_share_pops { JOINABLE } else { "" });
+    wait.watchers_created += 1;
+    let name = wait.id_and_rank.as_ref().map_or("", |(name, _)| name);
+    let id = format!(
+        "{name}/{}{}",
+        wait.watchers_created,
+        if wait.may_share_pops { JOINABLE_ID_SUFFIX } else { "" }
+    );
     let command =
-        command.watcher_call(&key_positions, wait.last_ids.as_deref().unwrap_or_default());
+        command.watcher_call(&key_positions, wait.last_stream_ids.as_deref().unwrap_or_default());
     wait.watchers.push(Watcher {
         slot,
         id,

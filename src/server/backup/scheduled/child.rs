@@ -11,26 +11,29 @@ use std::time::Duration;
 use serde_json::Value;
 use sunstar_remote::asking::PollTimer;
 
-use super::messages::{Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive, send};
+use super::messages::{
+    Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive_frame, send_frame,
+};
 
 /// A path to the running executable that works even if an upgrade has replaced or removed its file.
-const PROGRAM: &str = "/proc/self/exe";
+const SELF_EXE_PATH: &str = "/proc/self/exe";
 
 /// How long a child that has closed its socket may take to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A child process, which is killed when this is dropped.
-pub(super) struct Child {
-    /// The process handle, which is `None` only during `drop`.
+pub(super) struct ChildProcess {
+    /// The process handle, which is `Deleted` only during `drop`.
     process: Option<process::Child>,
     /// A socket whose other end is the child's standard input.
     socket: UnixStream,
 }
 
-impl Child {
+impl ChildProcess {
     pub(super) fn start() -> Result<Self, String> {
-        Self::spawn()
-            .map_err(|error| format!("cannot start {PROGRAM} as the process for backups: {error}"))
+        Self::spawn().map_err(|error| {
+            format!("cannot start {SELF_EXE_PATH} as the process for backups: {error}")
+        })
     }
 
     /// Runs an operation in the child. The outer error means the child is lost, the inner one that the operation failed.
@@ -55,7 +58,7 @@ impl Child {
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_read_timeout(Some(STALL_TIMEOUT))?;
         socket.set_write_timeout(Some(STALL_TIMEOUT))?;
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(SELF_EXE_PATH);
         command.arg0("sunstar").args([WORKER_SUBCOMMAND, &process::id().to_string()]);
         // Remove the node's settings from the environment, because they may include its password.
         for (name, _) in std::env::vars_os() {
@@ -73,10 +76,10 @@ impl Child {
         location: &str,
         part: &[u8],
     ) -> io::Result<Result<Value, String>> {
-        send(&self.socket, &serde_json::to_vec(&(operation, location))?)?;
-        send(&self.socket, part)?;
+        send_frame(&self.socket, &serde_json::to_vec(&(operation, location))?)?;
+        send_frame(&self.socket, part)?;
         loop {
-            match serde_json::from_slice(&receive(&self.socket)?)? {
+            match serde_json::from_slice(&receive_frame(&self.socket)?)? {
                 Reply::Working => {}
                 Reply::Done(result) => return Ok(result),
                 Reply::Panicked(cause) => {
@@ -99,7 +102,7 @@ impl Child {
     }
 }
 
-impl Drop for Child {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         _ = process.kill();

@@ -39,12 +39,12 @@ pub(super) enum Reply {
 }
 
 /// Sends a frame with a single write, so that short replies from two threads do not interleave.
-pub(super) fn send(mut socket: &UnixStream, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn send_frame(mut socket: &UnixStream, bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     socket.write_all(&[&length.to_le_bytes(), bytes].concat())
 }
 
-pub(super) fn receive(mut socket: &UnixStream) -> io::Result<Vec<u8>> {
+pub(super) fn receive_frame(mut socket: &UnixStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     socket.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length);

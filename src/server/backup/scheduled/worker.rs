@@ -12,7 +12,9 @@ use serde_json::Value;
 use sunstar_cli::failure::Failure;
 use sunstar_placement::BackupName;
 
-use super::messages::{Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive, send};
+use super::messages::{
+    Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive_frame, send_frame,
+};
 use crate::outage::RetryPolicy;
 use crate::progress::{format_time, wall_time};
 use crate::reading::{self, Validity};
@@ -27,7 +29,7 @@ pub fn maybe_run_worker() -> Option<ExitCode> {
     let mut arguments = env::args_os().skip(1);
     arguments.next().filter(|it| it == WORKER_SUBCOMMAND)?;
     let node = arguments.next()?.to_str()?.parse().ok()?;
-    Some(serve(node).map_or_else(|error| Failure::failed(error).report(), |()| ExitCode::SUCCESS))
+    Some(serve(node).map_or_else(|error| Failure::general(error).report(), |()| ExitCode::SUCCESS))
 }
 
 fn serve(node: u32) -> io::Result<()> {
@@ -40,12 +42,12 @@ fn serve(node: u32) -> io::Result<()> {
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     report_panics(socket.try_clone()?);
     let mut written = None;
-    while let Ok(request) = receive(&socket) {
+    while let Ok(request) = receive_frame(&socket) {
         let (operation, location): (Operation, String) = serde_json::from_slice(&request)?;
-        let part = receive(&socket)?;
+        let part = receive_frame(&socket)?;
         let result =
             with_heartbeat(&socket, || execute_operation(operation, &location, part, &mut written));
-        reply(&socket, &Reply::Done(result.map_err(|failure| failure.text)))?;
+        send_reply(&socket, &Reply::Done(result.map_err(|failure| failure.text)))?;
     }
     Ok(())
 }
@@ -54,7 +56,7 @@ fn serve(node: u32) -> io::Result<()> {
 fn report_panics(socket: UnixStream) {
     panic::set_hook(Box::new(move |panic| {
         let cause = panic.payload_as_str().unwrap_or("it panicked").replace('\n', " ");
-        _ = reply(&socket, &Reply::Panicked(cause));
+        _ = send_reply(&socket, &Reply::Panicked(cause));
         process::exit(1);
     }));
 }
@@ -66,7 +68,7 @@ fn with_heartbeat<T>(socket: &UnixStream, work: impl FnOnce() -> T) -> T {
             while ended.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 // Exit if the socket is closed: a node that calls `exec` closes it without triggering the parent-death
                 // signal.
-                if reply(socket, &Reply::Working).is_err() {
+                if send_reply(socket, &Reply::Working).is_err() {
                     process::exit(1);
                 }
             }
@@ -75,8 +77,8 @@ fn with_heartbeat<T>(socket: &UnixStream, work: impl FnOnce() -> T) -> T {
     })
 }
 
-fn reply(socket: &UnixStream, reply: &Reply) -> io::Result<()> {
-    send(socket, &serde_json::to_vec(reply)?)
+fn send_reply(socket: &UnixStream, reply: &Reply) -> io::Result<()> {
+    send_frame(socket, &serde_json::to_vec(reply)?)
 }
 
 /// Executes one operation. `written` holds the uploads of the most recently started backup.
@@ -90,7 +92,7 @@ fn execute_operation(
     Ok(match operation {
         Operation::Name => {
             let runs = Store::list_location(location, retries)?.backups;
-            BackupName::after(&runs, &format_time(wall_time()), fastrand::u32(..))
+            BackupName::next_after(&runs, &format_time(wall_time()), fastrand::u32(..))
                 .path_in(location)
                 .into()
         }
@@ -101,11 +103,11 @@ fn execute_operation(
                     Some(Uploads::new(Store::create(location, retries)?, UploadOrder::Concurrent));
             }
             let uploads = written.as_mut().expect("a backup begins with part 0");
-            uploads.write(number, part, packs).map_err(Failure::failed)?.into()
+            uploads.write(number, part, packs).map_err(Failure::general)?.into()
         }
         Operation::Sync => {
             let uploads = written.as_mut().expect("a backup begins with part 0");
-            uploads.sync().map_err(Failure::failed)?.into()
+            uploads.sync().map_err(Failure::general)?.into()
         }
         Operation::Verify(meant) => match reading::verify_backup(&Store::open(location, retries)?)?
         {

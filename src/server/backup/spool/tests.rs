@@ -5,7 +5,7 @@ use std::io::Cursor;
 
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, GroupId, Sequence, SlotSet, Term, WallTime};
-use sunstar_kv::{Command, Image, Machine, Operation, Position};
+use sunstar_kv::{Command, Machine, Operation, Position, View};
 use sunstar_rdb::{Item, Reader, Type, Value, Writer};
 
 use super::*;
@@ -17,7 +17,7 @@ fn slot() -> Slot {
 }
 
 /// Executes a command, in which `*N` stands for N bytes.
-fn run(machine: &mut Machine, line: &str) {
+fn run_command(machine: &mut Machine, line: &str) {
     let word = |word: &str| match word.strip_prefix('*').and_then(|it| it.parse().ok()) {
         Some(length) => (1..=251).cycle().take(length).collect(),
         None => word.as_bytes().to_vec(),
@@ -38,7 +38,8 @@ fn populated_machine() -> Machine {
     let each = "RPUSH {a}list #;SADD {a}set m#;ZADD {a}zset #.5 m#;HSET {a}hash f# #;HSET {a}timed f# *70;\
                 XADD {a}stream #-1 f *50;SET {a}# # PX 9#";
     for number in 1..600 {
-        each.split(';').for_each(|line| run(&mut machine, &line.replace('#', &number.to_string())));
+        each.split(';')
+            .for_each(|line| run_command(&mut machine, &line.replace('#', &number.to_string())));
     }
     let once = "RPUSH {a}list *1100000 last;SADD {a}set *1100000;ZADD {a}zset 3 *1100000;\
                 HSET {a}timed long *1100000;HPEXPIRE {a}timed 5000 FIELDS 2 long f7;PEXPIRE {a}hash 8000;\
@@ -47,11 +48,11 @@ fn populated_machine() -> Machine {
                 XADD {a}empty MAXLEN 0 5-5 f v;SET {a}long *1100000;SETRANGE {a}gaps 2000000 x;\
                 SETBIT {a}gaps 20000000 0;SETBIT {a}gaps 900000 1;SADD {a}few 1 2;ZADD {a}pair 1 x 2 y;\
                 SET {a}moved v;MOVE {a}moved 3";
-    once.split(';').for_each(|line| run(&mut machine, line));
+    once.split(';').for_each(|line| run_command(&mut machine, line));
     machine
 }
 
-fn push_snapshot(spool: &mut Spool, image: &Image, earlier: Option<&Image>, piece_bytes: usize) {
+fn push_snapshot(spool: &mut Spool, image: &View, earlier: Option<&View>, piece_bytes: usize) {
     let mut round = image.slot_chunks(slot(), earlier);
     while let Some(piece) = round.next_piece(piece_bytes) {
         assert!(spool.push(slot(), &piece).is_ok());
@@ -84,17 +85,17 @@ fn rdb_keys(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
 /// Asserts that the streamed RDB output matches the rebuilt slot, and returns that slot.
 fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
     let (bucket, slots) = (slot().position() / BUCKET_SLOTS, [slot()].into_iter().collect());
-    let content = spool.rebuild(bucket, &slots).unwrap().next().unwrap().unwrap();
+    let content = spool.rebuild_bucket(bucket, &slots).unwrap().next().unwrap().unwrap();
     let [mut expected, mut found] = [(); 2].map(|()| Writer::new(Cursor::new(Vec::new())));
     let date = |expiry| (expiry != 0).then(|| CLOCK_OFFSET_MS.saturating_add_unsigned(expiry));
     for database in content.databases() {
-        expected.select(database);
+        expected.select_database(database);
         for (key, value, expiry) in content.strings(database) {
             expected.string(key, &value, date(expiry)).unwrap();
         }
         for (key, mut value, expiry) in content.collections(database) {
             value.shift_deadlines(CLOCK_OFFSET_MS);
-            expected.collection(key, &value, date(expiry)).unwrap();
+            expected.write_collection(key, &value, date(expiry)).unwrap();
         }
     }
     let (mut totals, mut disputed) = (Vec::new(), Vec::new());
@@ -133,12 +134,12 @@ fn uncommitted_changes_and_incomplete_copies_are_ignored() {
     assert!(spool.push(slot(), &first.slot_chunks(slot(), None).next_piece(100).unwrap()).is_ok());
     push_snapshot(&mut spool, &first, None, 9_000);
     for line in ["LPOP {a}list 9", "DEL {a}hash", "APPEND {a}long more"] {
-        run(&mut machine, line);
+        run_command(&mut machine, line);
     }
     let second = machine.backup_view();
     push_snapshot(&mut spool, &second, Some(&first), 9_000);
     spool.commit();
-    run(&mut machine, "DEL {a}set");
+    run_command(&mut machine, "DEL {a}set");
     push_snapshot(&mut spool, &machine.backup_view(), Some(&second), 9_000);
     assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), second.content_hash(slot()));
 }

@@ -6,13 +6,13 @@ use std::ops::Range;
 /// A command, with its name in upper case.
 pub(super) type Argv = Vec<Vec<u8>>;
 
-const LINE_MAX: u64 = 1 << 10;
+const LINE_BYTES_MAX: u64 = 1 << 10;
 
 pub(super) struct CommandReader<R> {
     input: R,
     /// The byte range of the file that has yet to be read.
     unread_range: Range<u64>,
-    /// The offset after the last command or annotation that left no transaction open.
+    /// The length of the file's valid prefix: up to the last command or annotation that leaves no `MULTI` open.
     pub(super) valid_length: u64,
     is_in_transaction: bool,
 }
@@ -73,7 +73,7 @@ impl<R: BufRead> CommandReader<R> {
     fn read_line(&mut self, signs: &[u8]) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         self.unread_range.start +=
-            (&mut self.input).take(LINE_MAX).read_until(b'\n', &mut line)? as u64;
+            (&mut self.input).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? as u64;
         match line[..] {
             [sign, ..] if !signs.contains(&sign) => Err(corruption_error()),
             [_, .., b'\n'] => Ok(line),

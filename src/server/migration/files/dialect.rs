@@ -52,13 +52,13 @@ pub(super) fn translate(mut words: Argv, now_ms: i64) -> Vec<Argv> {
 
 /// Returns the command table entry for `words`, if it is a command that groups execute.
 pub(super) fn command_spec(words: &Argv) -> Option<&'static Command> {
-    Command::by_call(&words[0])
+    Command::by_name(&words[0])
         .filter(|command| command.id.is_keyed())
         .map(|it| it.resolve_subcommand(words.get(1).map(Vec::as_slice)))
 }
 
 /// Returns a command's keys. For a command unknown to Sunstar, assumes that the first argument is the key.
-pub(super) fn keys(words: &Argv) -> Vec<Key<'_>> {
+pub(super) fn command_keys(words: &Argv) -> Vec<Key<'_>> {
     let Some(command) = command_spec(words).or_else(|| Command::named(&words[0])) else {
         return words
             .get(1)
@@ -86,8 +86,8 @@ pub(super) fn keeps_expiry(words: &Argv) -> bool {
     words[0] == b"SET" && find_option(words, 3, &["KEEPTTL"]).is_some()
 }
 
-/// The other database that `MOVE` or `COPY` writes to, and the key there.
-pub(super) fn destination(words: &Argv) -> Option<(i64, &[u8])> {
+/// Returns the destination database and key of a `MOVE` or a `COPY … DB` command.
+pub(super) fn move_or_copy_target(words: &Argv) -> Option<(i64, &[u8])> {
     let (database, key) = match &words[0][..] {
         b"MOVE" => (words.get(2)?, &words[1]),
         b"COPY" => (words.get(find_option(words, 3, &["DB"])? + 1)?, &words[2]),

@@ -44,15 +44,15 @@ impl SourceFiles {
             if file.exists() {
                 return InputFile::open(file);
             }
-            Err(Failure::failed(format!(
+            Err(Failure::general(format!(
                 "{} is missing from the append-only log: copy the directory again, while Redis does not rewrite it",
                 file.display()
             )))
         };
-        let files = manifest::files(path).map_err(|cause| read_error(path, cause))?;
+        let files = manifest::listed_files(path).map_err(|cause| read_error(path, cause))?;
         let parts = files.iter().map(|file| open(file)).collect::<Result<_, _>>()?;
-        if let Some(name) = manifest::unlisted_increment(path, &files) {
-            return Err(Failure::failed(format!(
+        if let Some(name) = manifest::find_unlisted_aof(path, &files) {
+            return Err(Failure::general(format!(
                 "{} does not list {name}, which has later writes: copy the directory again or, if that file is not \
                  part of the log, move it away",
                 path.display()

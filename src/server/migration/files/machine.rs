@@ -13,7 +13,6 @@ use sunstar_rdb::{Record, Value};
 
 use crate::target::parse_slot;
 
-/// The reason why a command was rejected.
 #[derive(Debug)]
 pub(super) enum Rejection {
     TooLarge,
@@ -56,8 +55,7 @@ impl ReplayMachine {
         }
     }
 
-    /// Calls `take` with a copy of each key.
-    pub(super) fn for_each(
+    pub(super) fn for_each_key(
         &self,
         mut take: impl FnMut(Record) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
@@ -101,7 +99,7 @@ impl ReplayMachine {
         batch.set_staging_owner(Some(Owner::default()));
         let answer =
             batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
-        self.state.reclaim(usize::MAX);
+        self.state.free_dropped_keys(usize::MAX);
         let reply = answer.reply.as_deref().unwrap_or_default();
         // Drop a large reply, such as a popped element, or it would stay buffered in the state machine.
         if let Some(Handle { token, .. }) = Handle::read(reply) {

@@ -14,17 +14,17 @@ pub(super) fn find_manifest(path: &Path) -> Result<Option<PathBuf>, Failure> {
     let Some(real) = path.canonicalize().ok().filter(|_| path != "-") else { return Ok(None) };
     if !real.is_dir() {
         let lists_it = |manifest: &PathBuf| {
-            *manifest == real || files(manifest).is_ok_and(|files| files.contains(&real))
+            *manifest == real || listed_files(manifest).is_ok_and(|files| files.contains(&real))
         };
-        return Ok(real.parent().and_then(|directory| manifests(directory).find(lists_it)));
+        return Ok(real.parent().and_then(|directory| list_manifests(directory).find(lists_it)));
     }
     let inner = real.join("appendonlydir");
-    let mut all: Vec<_> = manifests(&real).chain(manifests(&inner)).collect();
+    let mut all: Vec<_> = list_manifests(&real).chain(list_manifests(&inner)).collect();
     let cause = match all.len() {
         0 => {
             "it is a directory without the manifest of an append-only log: name the directory that has the manifest, or the files"
         }
-        // Only Redis' configuration says whether `dump.rdb` or the log is current.
+        // This is ambiguous: only Redis' configuration says whether `dump.rdb` or the AOF is current.
         1 if inner.is_dir() && real.join("dump.rdb").exists() => {
             "it holds both dump.rdb and an append-only log: name the one that Redis loads"
         }
@@ -35,7 +35,7 @@ pub(super) fn find_manifest(path: &Path) -> Result<Option<PathBuf>, Failure> {
 }
 
 /// Returns the base file, then the increments. Ignores history files, which predate the last rewrite.
-pub(super) fn files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
+pub(super) fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     let text = fs::read_to_string(manifest).map_err(|error| error.to_string())?;
     let (mut bases, mut increments) = (Vec::new(), Vec::new());
     for part in manifest_parts(&text) {
@@ -49,13 +49,13 @@ pub(super) fn files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     if bases.len() > 1 || bases.len() + increments.len() == 0 {
         return Err("this manifest lists no file, or several bases: copy it again".to_owned());
     }
-    let path = |name| unescaped(name).map(|name| manifest.with_file_name(name));
+    let path = |name| unescape_name(name).map(|name| manifest.with_file_name(name));
     let paths: Option<_> = bases.into_iter().chain(increments).map(path).collect();
     paths.ok_or_else(|| "a name in this manifest is malformed: copy it again".to_owned())
 }
 
 /// Finds a non-empty incremental AOF file newer than all `listed` ones, which proves that the manifest is stale.
-pub(super) fn unlisted_increment(manifest: &Path, listed: &[PathBuf]) -> Option<String> {
+pub(super) fn find_unlisted_aof(manifest: &Path, listed: &[PathBuf]) -> Option<String> {
     let log = manifest.file_stem()?.to_str()?;
     let number = |path: &PathBuf| {
         let rest = path.file_name()?.to_str()?.strip_prefix(log)?.strip_prefix('.')?;
@@ -64,7 +64,7 @@ pub(super) fn unlisted_increment(manifest: &Path, listed: &[PathBuf]) -> Option<
     let last = listed.iter().filter_map(number).max();
     let is_later =
         |path: &PathBuf| number(path) > last && path.metadata().is_ok_and(|it| it.len() > 0);
-    Some(entries(manifest.parent()?).find(is_later)?.file_name()?.to_str()?.to_owned())
+    Some(list_directory(manifest.parent()?).find(is_later)?.file_name()?.to_str()?.to_owned())
 }
 
 /// Returns whether a file name contains a pattern like `.2.base` or `.2.incr`, which survives most ways of copying.
@@ -80,13 +80,13 @@ pub(super) fn has_aof_file_name(path: &Path) -> bool {
 pub(super) fn newer_log_beside(file: &Path) -> Option<PathBuf> {
     let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
     let (directory, saved) = (file.with_file_name("appendonlydir"), modified(file)?);
-    let mut parts = manifests(&directory).filter_map(|it| files(&it).ok()).flatten();
+    let mut parts = list_manifests(&directory).filter_map(|it| listed_files(&it).ok()).flatten();
     parts.any(|part| modified(&part) > Some(saved)).then_some(directory)
 }
 
 /// Lists the manifests in `directory`, except Redis' temporary one and macOS `._` attribute files.
-fn manifests(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    entries(directory).filter(|path| {
+fn list_manifests(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    list_directory(directory).filter(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_temporary =
             name.strip_prefix("temp-").is_some_and(|it| path.with_file_name(it).exists());
@@ -95,12 +95,12 @@ fn manifests(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     })
 }
 
-fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+fn list_directory(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 /// Undoes the escapes of Redis, such as `\xc3` and `\"`.
-fn unescaped(name: &str) -> Option<OsString> {
+fn unescape_name(name: &str) -> Option<OsString> {
     let (mut rest, mut bytes) = (name.as_bytes(), Vec::new());
     while let Some(&byte) = rest.split_off_first() {
         bytes.push(match (byte == b'\\').then(|| rest.split_off_first()).flatten() {

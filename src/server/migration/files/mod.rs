@@ -30,12 +30,12 @@ use std::collections::BTreeSet;
 use sunstar_base::SlotSet;
 use sunstar_cli::failure::Failure;
 
-use super::libraries::{Libraries, Registry};
+use super::libraries::{Libraries, LibrarySync};
 use super::options::{Databases, Options};
 use super::report::{Progress, Report, unix_time_ms};
 use super::selection::{Action, ImportFilter};
 use super::skipped::Origin;
-use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, Content, Target, Write};
+use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, KeyContent, KeyWrite, Target};
 pub use commands::log_commands;
 use layout::SourceFiles;
 pub use manifest::manifest_parts;
@@ -47,18 +47,18 @@ const CLOCK_MARGIN_MS: i64 = 60_000;
 
 pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failure> {
     let databases = Databases(options.database);
-    let layouts = open(options)?;
+    let layouts = open_sources(options)?;
     let mut target = Target::connect(options)?;
     target.check_empty(options, databases)?;
     let selection = ImportFilter { databases, limits: target.limits()? };
-    let (now, mut registry, mut sources) = (unix_time_ms(), Registry::new(options), Vec::new());
+    let (now, mut registry, mut sources) = (unix_time_ms(), LibrarySync::new(options), Vec::new());
     for (number, layout) in layouts.into_iter().enumerate() {
         let (source, mut libraries) = (Source::read(layout, now, report)?, Libraries::default());
-        source.for_each("checking", selection, &mut report.progress, |selected| {
+        source.for_each_action("checking", selection, &mut report.progress, |selected| {
             match selected {
-                Action::Write(write) if has_expired(&write, now) => report.expired += 1,
+                Action::Write(write) if has_expired(&write, now) => report.expired_keys += 1,
                 Action::Write(write) => {
-                    report.keys += 1;
+                    report.imported_keys += 1;
                     target.check_permission(write)?;
                 }
                 Action::Library(code) => libraries.add(code),
@@ -66,18 +66,18 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
             }
             Ok(())
         })?;
-        let libraries = source.replay.as_ref().map_or(libraries, Replay::libraries);
-        registry.set(number, libraries, &mut report.skipped)?;
+        let libraries = source.aof_replay.as_ref().map_or(libraries, Replay::libraries);
+        registry.set_libraries(number, libraries, &mut report.skipped)?;
         sources.push(source);
     }
-    target.finish_checks()?;
+    target.finish_acl_checks()?;
     registry.report_differences(&mut report.skipped)?;
-    report.skipped.check()?;
+    report.skipped.check_skips_allowed()?;
     report.skipped.flush()?;
     // Store libraries first, so that the target's keys are untouched if it rejects a library.
-    registry.store(&mut target, &mut report.skipped)?;
-    report.libraries = registry.count();
-    report.skipped.check()?;
+    registry.update_target(&mut target, &mut report.skipped)?;
+    report.library_count = registry.stored_count();
+    report.skipped.check_skips_allowed()?;
     if options.dry_run {
         return Ok(());
     }
@@ -85,17 +85,14 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     if options.flush {
         target.clear(&SlotSet::full(), databases.all())?;
     }
-    let expected = target.count_keys(databases).map(|before| before + report.keys);
+    let expected = target.count_keys(databases).map(|before| before + report.imported_keys);
     for source in &sources {
-        source.for_each(
-            "importing",
-            selection,
-            &mut report.progress,
-            |selected| match selected {
+        source.for_each_action("importing", selection, &mut report.progress, |selected| {
+            match selected {
                 Action::Write(write) if !has_expired(&write, now) => target.push(write),
                 _ => Ok(()),
-            },
-        )?;
+            }
+        })?;
         target.flush()?;
     }
     // A low count does not prove eviction, because keys may have expired or overwritten others. So check each key.
@@ -114,12 +111,12 @@ fn check_nothing_evicted(
 ) -> Result<(), Failure> {
     let (mut keys, mut bytes, mut absent) = (Vec::new(), 0, 0);
     for source in sources {
-        source.for_each("comparing", selection, progress, |selected| {
+        source.for_each_action("comparing", selection, progress, |selected| {
             let Action::Write(write) = selected else { return Ok(()) };
             let may_be_gone = match &write.content {
-                Content::None => true,
-                Content::String(_) => false,
-                Content::Collection(value) => value.has_deadlines(),
+                KeyContent::Deleted => true,
+                KeyContent::String(_) => false,
+                KeyContent::Collection(value) => value.has_deadlines(),
             };
             if !may_be_gone && !has_expired(&write, unix_time_ms() + CLOCK_MARGIN_MS) {
                 bytes += write.key.len();
@@ -133,7 +130,7 @@ fn check_nothing_evicted(
     }
     match absent + target.count_absent(&keys)? {
         0 => Ok(()),
-        absent => Err(Failure::failed(format!(
+        absent => Err(Failure::general(format!(
             "the import is incomplete; the target has evicted {absent} of its keys, or a client has deleted them: raise \
              `maxmemory` or --memory"
         ))),
@@ -141,7 +138,7 @@ fn check_nothing_evicted(
 }
 
 /// Opens all source files. An append-only log is opened once, even if several of its files are named.
-fn open(options: &Options) -> Result<Vec<SourceFiles>, Failure> {
+fn open_sources(options: &Options) -> Result<Vec<SourceFiles>, Failure> {
     let (mut layouts, mut manifests) = (Vec::new(), BTreeSet::new());
     for path in &options.sources {
         match manifest::find_manifest(path)? {
@@ -156,7 +153,7 @@ fn open(options: &Options) -> Result<Vec<SourceFiles>, Failure> {
     Ok(layouts)
 }
 
-fn has_expired(write: &Write, now: i64) -> bool {
+fn has_expired(write: &KeyWrite, now: i64) -> bool {
     write.expiry_ms.is_some_and(|date| date <= now)
 }
 
@@ -166,17 +163,17 @@ struct Source {
     /// Whether the RDB file was given without an append-only log. If so, it must not be marked as an AOF base.
     is_snapshot_only: bool,
     /// The result of replaying the commands logged after the snapshot, if there are any.
-    replay: Option<Replay>,
+    aof_replay: Option<Replay>,
 }
 
 impl Source {
     fn read(layout: SourceFiles, now_ms: i64, report: &mut Report) -> Result<Self, Failure> {
-        let replay = layout.replay(now_ms, report)?;
-        let is_snapshot_only = !layout.has_manifest && replay.is_none();
-        Ok(Self { snapshot: layout.into_snapshot(), is_snapshot_only, replay })
+        let aof_replay = layout.replay(now_ms, report)?;
+        let is_snapshot_only = !layout.has_manifest && aof_replay.is_none();
+        Ok(Self { snapshot: layout.into_snapshot(), is_snapshot_only, aof_replay })
     }
 
-    fn for_each(
+    fn for_each_action(
         &self,
         activity: &str,
         selection: ImportFilter,
@@ -185,7 +182,7 @@ impl Source {
     ) -> Result<(), Failure> {
         if let Some(part) = &self.snapshot {
             let ending = part.read_snapshot(activity, progress, |item| {
-                let item = match &self.replay {
+                let item = match &self.aof_replay {
                     Some(replay) => replay.filter_untouched(item),
                     None => Some(item),
                 };
@@ -198,6 +195,6 @@ impl Source {
                 return Err(part.error(layout::INCOMPLETE_LOG_ERROR));
             }
         }
-        self.replay.as_ref().map_or(Ok(()), |replay| replay.for_each(selection, take))
+        self.aof_replay.as_ref().map_or(Ok(()), |replay| replay.for_each_key(selection, take))
     }
 }

@@ -30,9 +30,9 @@ impl InputFile {
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let open = || {
             let mut file = match path {
-                _ if path == "-" => spool(io::stdin())?,
+                _ if path == "-" => spool_pipe(io::stdin())?,
                 _ if path.is_file() => File::open(path)?,
-                _ => spool(File::open(path)?)?,
+                _ => spool_pipe(File::open(path)?)?,
             };
             let (size, mut first_bytes) = (file.metadata()?.len(), Vec::new());
             file.rewind()?;
@@ -85,7 +85,7 @@ impl InputFile {
             }
         }
         let (is_aof_base, end) = (reader.is_aof_base(), reader.position());
-        let has_commands = has_commands(input).map_err(|error| self.error(error))?;
+        let has_commands = has_trailing_commands(input).map_err(|error| self.error(error))?;
         Ok(SnapshotInfo { is_aof_base, commands_offset: has_commands.then_some(end) })
     }
 
@@ -99,7 +99,7 @@ impl InputFile {
     }
 
     pub(super) fn error(&self, cause: impl Display) -> Failure {
-        Failure::failed(format!("{self}: {cause}"))
+        Failure::general(format!("{self}: {cause}"))
     }
 }
 
@@ -122,14 +122,14 @@ pub(super) fn read_error(path: &Path, cause: impl Display) -> Failure {
 }
 
 /// Copies a pipe into a file that can be read twice.
-fn spool(mut pipe: impl Read) -> io::Result<File> {
+fn spool_pipe(mut pipe: impl Read) -> io::Result<File> {
     let mut file = tempfile::tempfile()?;
     io::copy(&mut pipe, &mut file)?;
     Ok(file)
 }
 
 /// Returns whether commands follow a snapshot. Rejects other data, except the end marker of `redis-cli --rdb -`.
-fn has_commands(input: impl Read) -> io::Result<bool> {
+fn has_trailing_commands(input: impl Read) -> io::Result<bool> {
     let mut rest = Vec::new();
     input.take(4_096).read_to_end(&mut rest)?;
     match rest.trim_ascii() {

@@ -22,7 +22,7 @@ use crate::libraries::Libraries;
 use crate::options::Databases;
 use crate::selection::{Action, ImportFilter};
 use crate::skipped::{Origin, Reason, Skip, SkipLog};
-use crate::target::{Content, Limits, Write};
+use crate::target::{KeyContent, KeyWrite, Limits};
 
 pub(super) struct Replay {
     machine: ReplayMachine,
@@ -59,7 +59,7 @@ impl Replay {
     pub(super) fn collect_keys(&mut self, words: Argv) {
         for words in dialect::translate(words, self.now_ms) {
             self.holds_all_keys |= dialect::has_patterns(&words);
-            for key in dialect::keys(&words) {
+            for key in dialect::command_keys(&words) {
                 self.logged_key_hashes.insert(self.logged_key_hashes.hasher().hash_one(key.name));
             }
         }
@@ -74,7 +74,7 @@ impl Replay {
                     && self.holds_key(&key) =>
             {
                 match IMPORT_ALL.select_key(database, key, value, expiry_ms) {
-                    Ok(write) => self.put(&write, skipped)?,
+                    Ok(write) => self.store_key(&write, skipped)?,
                     Err(skip) => self.set_placeholder(database, skip, expiry_ms, skipped)?,
                 }
             }
@@ -106,7 +106,7 @@ impl Replay {
                 self.swap_databases(one, other);
             }
             (b"SELECT" | b"SWAPDB", _) => {
-                return Err(Failure::failed(format!(
+                return Err(Failure::general(format!(
                     "it holds `{}`, but Sunstar has the databases 0 to 15: start Redis on the log, and import from there",
                     words.join(&b' ').escape_ascii()
                 )));
@@ -144,12 +144,12 @@ impl Replay {
     }
 
     /// Passes each key of the state machine through `selection` to `take`.
-    pub(super) fn for_each(
+    pub(super) fn for_each_key(
         &self,
         selection: ImportFilter,
         mut take: impl FnMut(Action) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.machine.for_each(|record| {
+        self.machine.for_each_key(|record| {
             // An expired placeholder is counted as an expired key, not as a skipped one.
             if let Value::String(value) = &record.value
                 && let Some(reason) = self.decode_placeholder(value)
@@ -166,8 +166,8 @@ impl Replay {
             || self.logged_key_hashes.contains(&self.logged_key_hashes.hasher().hash_one(key))
     }
 
-    fn put(&mut self, write: &Write, skipped: &mut SkipLog) -> Result<(), Failure> {
-        let Write { database, expiry_ms, .. } = *write;
+    fn store_key(&mut self, write: &KeyWrite, skipped: &mut SkipLog) -> Result<(), Failure> {
+        let KeyWrite { database, expiry_ms, .. } = *write;
         match write.commands().try_for_each(|call| self.machine.call(database, &call).map(drop)) {
             Ok(()) => Ok(()),
             Err(refusal) => {
@@ -194,7 +194,7 @@ impl Replay {
     }
 
     fn write(&mut self, database: u8, words: &Argv, skipped: &mut SkipLog) -> Result<(), Failure> {
-        let keys = dialect::keys(words);
+        let keys = dialect::command_keys(words);
         let Err(reason) = self.execute(database, words, &keys) else { return Ok(()) };
         let written: Vec<_> = keys.iter().filter(|key| key.is_written).map(|it| it.name).collect();
         // Report the command as skipped now, because it may have changed unknown keys, which get no placeholder.
@@ -203,7 +203,7 @@ impl Replay {
             let skip = Skip { reason: reason.clone(), name: name.unwrap_or_default().to_vec() };
             skipped.add(skip, Origin::LaterWrite)?;
         }
-        // The placeholder gets no expiry, because the key may have been emptied and recreated.
+        // The placeholder for a skipped key gets no expiry, because the key may have been emptied and recreated.
         written.into_iter().try_for_each(|name| {
             self.set_placeholder(
                 database,
@@ -247,12 +247,12 @@ impl Replay {
     fn skip_other_db(&mut self, words: &Argv, skipped: &mut SkipLog) -> Result<(), Failure> {
         let reason = Reason::OtherDatabase(self.selected_database);
         let skip = |name: &[u8]| Skip { reason: reason.clone(), name: name.to_vec() };
-        if let Some((database, key)) = dialect::destination(words)
+        if let Some((database, key)) = dialect::move_or_copy_target(words)
             && let Some(database) = ALL_DATABASES.find(database.cast_unsigned())
         {
             return self.set_placeholder(database, skip(key), None, skipped);
         }
-        let keys = dialect::keys(words);
+        let keys = dialect::command_keys(words);
         let mut written = keys.iter().filter(|key| key.is_written && words[0] != b"DEL");
         written.try_for_each(|key| skipped.add(skip(key.name), Origin::LaterWrite))
     }
@@ -271,8 +271,8 @@ impl Replay {
             self.skip_reasons.len() - 1
         });
         let content =
-            Content::String([&self.placeholder_prefix[..], &number.to_le_bytes()].concat());
-        let write = Write { database, key: skip.name.clone(), content, expiry_ms };
+            KeyContent::String([&self.placeholder_prefix[..], &number.to_le_bytes()].concat());
+        let write = KeyWrite { database, key: skip.name.clone(), content, expiry_ms };
         let is_held = write.commands().all(|call| self.machine.call(database, &call).is_ok());
         if is_held { Ok(()) } else { skipped.add(skip, Origin::LaterWrite) }
     }
@@ -291,7 +291,7 @@ impl Replay {
 }
 
 const ALL_DATABASES: Databases = Databases(None);
-/// Selects everything that the local state machine can hold. The target may support less.
+/// A filter that accepts all data that the local state machine can hold. The target cluster may support less.
 pub(super) const IMPORT_ALL: ImportFilter =
     ImportFilter { databases: ALL_DATABASES, limits: Limits::NEWEST };
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use sunstar_rdb::{Collection, Item, Kind, Record, Type, Value};
+use sunstar_rdb::{Collection, Item, Record, Type, TypeName, Value};
 
 use super::commands::{Argv, log_commands};
 use super::dialect::translate;
@@ -11,7 +11,7 @@ use super::manifest::manifest_parts;
 use super::replay::{IMPORT_ALL, Replay};
 use crate::selection::Action;
 use crate::skipped::SkipLog;
-use crate::target::Content;
+use crate::target::KeyContent;
 
 const NOW_MS: i64 = 1_000_000;
 
@@ -19,12 +19,12 @@ fn words(line: &str) -> Argv {
     line.split(' ').map(Into::into).collect()
 }
 
-fn key(database: u64, name: &str, value: Value, expiry_ms: Option<i64>) -> Item {
+fn key_item(database: u64, name: &str, value: Value, expiry_ms: Option<i64>) -> Item {
     Item::Key(Record { database, key: Some(name.into()), value, expiry_ms })
 }
 
 fn string(database: u64, name: &str) -> Item {
-    key(database, name, Value::String(b"1".into()), None)
+    key_item(database, name, Value::String(b"1".into()), None)
 }
 
 /// Replays `log` on top of `base`. Returns the sorted keys, followed by the report of skipped items.
@@ -37,18 +37,18 @@ fn replay_log(base: &[Item], log: &str) -> String {
     log.split("; ").for_each(|line| replay.run(words(line), &mut skipped).unwrap());
     let mut found = Vec::new();
     let untouched = base.iter().filter_map(|item| replay.filter_untouched(item.clone()));
-    found.extend(untouched.map(|item| describe(IMPORT_ALL.select_item(item).unwrap())));
+    found.extend(untouched.map(|item| describe_action(IMPORT_ALL.select_item(item).unwrap())));
     let keep = |selected| {
-        found.push(describe(selected));
+        found.push(describe_action(selected));
         Ok(())
     };
-    replay.for_each(IMPORT_ALL, keep).unwrap();
+    replay.for_each_key(IMPORT_ALL, keep).unwrap();
     found.sort();
     found.extend(skipped.to_string().lines().map(str::to_owned));
     found.join("; ")
 }
 
-fn describe(selected: Action) -> String {
+fn describe_action(selected: Action) -> String {
     let write = match selected {
         Action::Write(write) if write.expiry_ms.is_some_and(|it| it <= NOW_MS) => {
             return format!("{} expired", write.key.escape_ascii());
@@ -60,12 +60,12 @@ fn describe(selected: Action) -> String {
         Action::Library(_) => return "library".to_owned(),
     };
     let value = match write.content {
-        Content::String(value) => value,
-        Content::Collection(it) if it.kind() == Type::Stream => {
+        KeyContent::String(value) => value,
+        KeyContent::Collection(it) if it.kind() == Type::Stream => {
             format!("{} entries", it.elements().len() - 1).into()
         }
-        Content::Collection(it) => it.elements().flatten().flatten().copied().collect(),
-        Content::None => unreachable!(),
+        KeyContent::Collection(it) => it.elements().flatten().flatten().copied().collect(),
+        KeyContent::Deleted => unreachable!(),
     };
     let mut text =
         format!("{}/{}={}", write.database, write.key.escape_ascii(), value.escape_ascii());
@@ -75,7 +75,7 @@ fn describe(selected: Action) -> String {
 
 #[test]
 fn nothing_expires_before_the_end_of_the_log() {
-    let base = [key(0, "old", Value::String(b"1".into()), Some(5))];
+    let base = [key_item(0, "old", Value::String(b"1".into()), Some(5))];
     let log = "INCR old; PEXPIREAT old 2000000; SET a x PXAT 7; APPEND a y; PERSIST a; SET b x; PEXPIREAT b 9";
     assert_eq!(replay_log(&base, log), "0/a=xy; 0/old=2@2000000; b expired");
     let lifetimes = "SETEX a 1 x; SET b x PX 5; SET c x; EXPIRE c 2; SET d x; EXPIRE d -1";
@@ -86,7 +86,8 @@ fn nothing_expires_before_the_end_of_the_log() {
 fn commands_span_slots_and_databases() {
     let mut list = Collection::new(Type::List);
     list.push(b"", b"p");
-    let base = [key(0, "l", Value::Collection(list), None), string(0, "weight_p"), string(2, "m")];
+    let base =
+        [key_item(0, "l", Value::Collection(list), None), string(0, "weight_p"), string(2, "m")];
     let log = "RPUSH l q; LMOVE l k RIGHT LEFT; SORT l BY nosort GET weight_* STORE s; SELECT 2; MOVE m 3";
     assert_eq!(replay_log(&base, log), "0/k=q; 0/l=p; 0/s=1; 0/weight_p=1; 3/m=1");
 }
@@ -114,7 +115,7 @@ fn unimportable_key_is_reported_under_its_final_name() {
         replay_log(&[], log),
         "0/set=1; due expired; renamed lost: command XGROUP (WRONGTYPE Operation against a key holding the wrong kind of value)"
     );
-    let base = [key(0, "s", Value::Unsupported(Kind("new".into())), None)];
+    let base = [key_item(0, "s", Value::Unsupported(TypeName("new".into())), None)];
     assert_eq!(replay_log(&base, "BITOP OR t s"), "s lost: type new; t lost: type new");
     assert_eq!(
         replay_log(&[], "SET s x; INCR s"),
@@ -143,7 +144,7 @@ fn collection_after(calls: impl Iterator<Item = Vec<u8>>) -> Collection {
     let (mut machine, mut found) = (super::machine::ReplayMachine::new(), None);
     calls.for_each(|call| _ = machine.call(0, &call).unwrap());
     machine
-        .for_each(|record| {
+        .for_each_key(|record| {
             found = Some(record.value);
             Ok(())
         })

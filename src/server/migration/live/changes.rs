@@ -22,15 +22,15 @@ pub(super) enum KeyState {
 #[derive(Default)]
 pub(super) struct Changes {
     databases: Databases,
-    /// The database that the stream has selected.
+    /// The database that the replication stream has selected.
     pub(super) current_db: u64,
-    /// The databases that were flushed before the changes in `keys`.
+    /// The databases that were flushed before the pending key changes.
     pub(super) flushed_dbs: BTreeSet<u8>,
     /// The new state of each changed key, by database and name. `None` if it must be read from the source.
-    pub(super) keys: BTreeMap<(u8, Vec<u8>), Option<KeyState>>,
-    pub(super) skips: Vec<Skip>,
+    pub(super) key_states: BTreeMap<(u8, Vec<u8>), Option<KeyState>>,
+    pub(super) skipped: Vec<Skip>,
     /// The total size of the commands added since the last `clear`.
-    bytes: usize,
+    command_bytes: usize,
 }
 
 impl Changes {
@@ -39,20 +39,20 @@ impl Changes {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.keys.len() >= BATCH_KEYS_MAX || self.bytes >= BATCH_BYTES_MAX
+        self.key_states.len() >= BATCH_KEYS_MAX || self.command_bytes >= BATCH_BYTES_MAX
     }
 
     pub(super) fn clear(&mut self) {
         *self = Self { current_db: self.current_db, ..Self::new(self.databases) };
     }
 
-    /// Adds a command, and returns whether it is a write. `keys` finds its keys, if they are needed.
+    /// Records a replicated command, and returns whether it is a write. Calls `keys` to get its keys if needed.
     pub(super) fn add(
         &mut self,
         command: &[Vec<u8>],
         keys: impl FnOnce() -> Result<Vec<Vec<u8>>, LiveError>,
     ) -> Result<bool, LiveError> {
-        self.bytes += command.iter().map(Vec::len).sum::<usize>();
+        self.command_bytes += command.iter().map(Vec::len).sum::<usize>();
         let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let unfollowable = || {
             LiveError::source_changed(&format!(
@@ -84,31 +84,31 @@ impl Changes {
             }
             (Some(Id::DEL | Id::UNLINK), keys) => {
                 for key in keys {
-                    self.record(here, key, Some(KeyState::Absent));
+                    self.record_key_state(here, key, Some(KeyState::Absent));
                 }
             }
             (Some(Id::MOVE), &[key, to, ..]) => {
-                self.record(here, key, Some(KeyState::Absent));
-                self.record(database(to)?, key, None);
+                self.record_key_state(here, key, Some(KeyState::Absent));
+                self.record_key_state(database(to)?, key, None);
             }
             (Some(Id::COPY), &[_, key, ref options @ ..]) => {
                 let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"DB"));
-                self.record(to.map_or(Ok(here), |pair| database(pair[1]))?, key, None);
+                self.record_key_state(to.map_or(Ok(here), |pair| database(pair[1]))?, key, None);
             }
             (Some(Id::FLUSHDB), _) => {
-                self.databases.find(here).into_iter().for_each(|it| self.flush(it));
+                self.databases.find(here).into_iter().for_each(|it| self.record_flushdb(it));
             }
-            (Some(Id::FLUSHALL), _) => self.databases.all().for_each(|it| self.flush(it)),
+            (Some(Id::FLUSHALL), _) => self.databases.all().for_each(|it| self.record_flushdb(it)),
             (Some(Id::SWAPDB), &[one, other])
                 if [database(one)?, database(other)?].map(|it| self.databases.find(it))
                     == [None; 2] => {}
-            // `BackgroundReporter` tracks function libraries separately.
+            // `FUNCTION` changes no key. Function libraries are tracked separately.
             (Some(Id::FUNCTION), _) => {}
             // A script that is replicated verbatim may write keys that it does not declare.
             (Some(Id::SWAPDB | Id::EVAL | Id::EVALSHA), _) => return Err(unfollowable()),
             _ => match &keys()?[..] {
                 [] => return Err(unfollowable()),
-                keys => keys.iter().for_each(|key| self.record(here, key, None)),
+                keys => keys.iter().for_each(|key| self.record_key_state(here, key, None)),
             },
         }
         Ok(true)
@@ -116,27 +116,27 @@ impl Changes {
 
     /// Records a keyspace event. Even a removed key is reread, since the event of its re-creation may have been lost.
     pub(super) fn add_event(&mut self, database: u64, key: &[u8], is_removal: bool) {
-        self.bytes += key.len();
+        self.command_bytes += key.len();
         if !is_removal || self.databases.find(database).is_some() {
-            self.record(database, key, None);
+            self.record_key_state(database, key, None);
         }
     }
 
-    fn flush(&mut self, database: u8) {
+    fn record_flushdb(&mut self, database: u8) {
         self.flushed_dbs.insert(database);
-        self.keys.retain(|(own, _), _| *own != database);
+        self.key_states.retain(|(own, _), _| *own != database);
     }
 
     fn set(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) {
         let value = Value::String(value.to_vec());
-        self.record(self.current_db, key, Some(KeyState::Present { value, expiry_ms }));
+        self.record_key_state(self.current_db, key, Some(KeyState::Present { value, expiry_ms }));
     }
 
-    fn record(&mut self, database: u64, key: &[u8], state: Option<KeyState>) {
+    fn record_key_state(&mut self, database: u64, key: &[u8], state: Option<KeyState>) {
         if let Some(database) = self.databases.find(database) {
-            self.keys.insert((database, key.to_vec()), state);
+            self.key_states.insert((database, key.to_vec()), state);
         } else if state != Some(KeyState::Absent) {
-            self.skips.push(Skip { reason: Reason::OtherDatabase(database), name: key.to_vec() });
+            self.skipped.push(Skip { reason: Reason::OtherDatabase(database), name: key.to_vec() });
         }
     }
 }
@@ -166,7 +166,7 @@ mod tests {
         let present = KeyState::Present { value: Value::String(b"3".into()), expiry_ms: Some(9) };
         assert_eq!(changes.flushed_dbs, [0].into());
         assert_eq!(
-            changes.keys.into_values().collect::<Vec<_>>(),
+            changes.key_states.into_values().collect::<Vec<_>>(),
             [None, Some(KeyState::Absent), Some(present)]
         );
     }
@@ -178,10 +178,10 @@ mod tests {
                 .unwrap();
         assert!(changes.flushed_dbs.is_empty());
         assert_eq!(
-            changes.keys.into_keys().collect::<Vec<_>>(),
+            changes.key_states.into_keys().collect::<Vec<_>>(),
             [(0, b"c".into()), (0, b"d".into())]
         );
-        assert_eq!(changes.skips, [Skip { reason: Reason::OtherDatabase(1), name: b"a".into() }]);
+        assert_eq!(changes.skipped, [Skip { reason: Reason::OtherDatabase(1), name: b"a".into() }]);
     }
 
     #[test]
@@ -190,8 +190,11 @@ mod tests {
         let changes = changes_after_in(Databases(None), stream).unwrap();
         assert_eq!(changes.flushed_dbs, [1].into());
         let keys = [(0, b"a".into()), (1, b"b".into()), (2, b"a".into())];
-        assert_eq!(changes.keys.into_keys().collect::<Vec<_>>(), keys);
-        assert_eq!(changes.skips, [Skip { reason: Reason::OtherDatabase(16), name: b"c".into() }]);
+        assert_eq!(changes.key_states.into_keys().collect::<Vec<_>>(), keys);
+        assert_eq!(
+            changes.skipped,
+            [Skip { reason: Reason::OtherDatabase(16), name: b"c".into() }]
+        );
     }
 
     #[test]

@@ -12,14 +12,13 @@ use sunstar_wire::resp::{Protocol, Writer};
 
 use super::endpoint::Endpoint;
 use super::replies::ReplyReader;
-use super::trouble::{LiveError, is_refusal};
+use super::trouble::{LiveError, is_command_denied};
 
 pub(super) struct Connection {
-    replies: ReplyReader<BufReader<Box<dyn Stream>>>,
+    reply_reader: ReplyReader<BufReader<Box<dyn Stream>>>,
     /// A second handle to the socket, used to set its timeout.
     socket: TcpStream,
     send_buffer: Vec<u8>,
-    /// The number of `CONFIG GET` commands sent on this connection.
     pub(super) config_get_count: u64,
 }
 
@@ -39,9 +38,10 @@ impl Connection {
             None => Box::new(socket.try_clone()?),
             Some(tls) => tls.connect(&endpoint.to_string())?.over(socket.try_clone()?),
         };
-        let replies =
+        let reply_reader =
             ReplyReader { input: BufReader::with_capacity(256 << 10, stream), bytes_read: 0 };
-        let mut connection = Self { replies, socket, send_buffer: Vec::new(), config_get_count: 0 };
+        let mut connection =
+            Self { reply_reader, socket, send_buffer: Vec::new(), config_get_count: 0 };
         if !endpoint.credentials.is_empty() {
             let command = [&[b"AUTH".to_vec()], &endpoint.credentials[..]].concat();
             // Do not pass on Redis' error message, because it may quote the password.
@@ -60,7 +60,6 @@ impl Connection {
         }
     }
 
-    /// Runs a command that returns text.
     pub(super) fn call_for_text(&mut self, command: &[&str]) -> Result<String, LiveError> {
         match self.call(command)? {
             Reply::Bulk(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
@@ -72,13 +71,13 @@ impl Connection {
     pub(super) fn info(&mut self, section: &str) -> Result<String, LiveError> {
         match self.try_call(&["INFO", section])? {
             Reply::Bulk(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-            reply if is_refusal(&reply) => Ok(String::new()),
+            reply if is_command_denied(&reply) => Ok(String::new()),
             reply => Err(LiveError::bad_reply("INFO", &reply)),
         }
     }
 
     /// Returns the settings that match `pattern`, or none if `CONFIG GET` is denied.
-    pub(super) fn settings(
+    pub(super) fn config_get(
         &mut self,
         pattern: &str,
     ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, LiveError> {
@@ -102,29 +101,29 @@ impl Connection {
     }
 
     pub(super) fn send(&mut self) -> Result<(), LiveError> {
-        self.replies.input.get_mut().write_all(&self.send_buffer)?;
+        self.reply_reader.input.get_mut().write_all(&self.send_buffer)?;
         self.send_buffer.clear();
-        Ok(self.replies.input.get_mut().flush()?)
+        Ok(self.reply_reader.input.get_mut().flush()?)
     }
 
     /// Reads a reply. Truncates a longer string to [`LONG_VALUE_MAX`] + 1 bytes, so that it still counts as too large.
     pub(super) fn receive(&mut self) -> Result<Reply, LiveError> {
-        self.replies.value(REPLY_DEPTH_MAX, LONG_VALUE_MAX)
+        self.reply_reader.read_value(REPLY_DEPTH_MAX, LONG_VALUE_MAX)
     }
 
     /// Reads a reply to `DUMP`, which is truncated only at [`PAYLOAD_MAX`].
     pub(super) fn receive_payload(&mut self) -> Result<Reply, LiveError> {
-        self.replies.value(1, PAYLOAD_MAX)
+        self.reply_reader.read_value(1, PAYLOAD_MAX)
     }
 
     /// Whether there is something to read within `timeout`.
     pub(super) fn has_input(&mut self, timeout: Duration) -> Result<bool, LiveError> {
         use ErrorKind::{Interrupted, WouldBlock};
-        if !self.replies.input.buffer().is_empty() {
+        if !self.reply_reader.input.buffer().is_empty() {
             return Ok(true);
         }
         self.socket.set_read_timeout(Some(timeout))?;
-        let filled = self.replies.input.fill_buf().map(|_| true);
+        let filled = self.reply_reader.input.fill_buf().map(|_| true);
         self.socket.set_read_timeout(Some(IDLE_TIMEOUT))?;
         match filled {
             Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => Ok(false),
@@ -134,21 +133,20 @@ impl Connection {
 
     /// Returns the raw byte stream, for reading a snapshot.
     pub(super) fn raw_reader(&mut self) -> impl Read {
-        &mut self.replies.input
+        &mut self.reply_reader.input
     }
 
     /// Reads the next non-empty line.
-    pub(super) fn line(&mut self) -> Result<String, LiveError> {
-        self.replies.line()
+    pub(super) fn read_line(&mut self) -> Result<String, LiveError> {
+        self.reply_reader.read_line()
     }
 
     /// Returns the total size of all lines and values read so far.
     pub(super) const fn bytes_read(&self) -> u64 {
-        self.replies.bytes_read
+        self.reply_reader.bytes_read
     }
 }
 
-/// The elements of an array of strings.
 pub(super) fn into_strings(reply: Reply) -> Option<Vec<Vec<u8>>> {
     let Reply::Array(elements) = reply else { return None };
     let string = |element| if let Reply::Bulk(bytes) = element { Some(bytes) } else { None };

@@ -19,24 +19,24 @@ pub(super) struct Endpoint {
     pub(super) tls: Option<ClientTls>,
 }
 
-const MALFORMED: &str = "the source is neither a file nor a URL of the form \
+const MALFORMED_URL_ERROR: &str = "the source is neither a file nor a URL of the form \
     redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]; percent-encode special characters in a \
     password, or put it in REDISCLI_AUTH";
 
 impl Endpoint {
     /// Parses a URL into an endpoint and the databases to import. Errors never quote the URL.
     pub(super) fn parse(text: &str, options: &Options) -> Result<(Self, Databases), Failure> {
-        let malformed = || Failure::usage(MALFORMED);
+        let malformed = || Failure::usage(MALFORMED_URL_ERROR);
         let url = Url::parse(text).ok().filter(|url| url.query().or(url.fragment()).is_none());
         let url = url.ok_or_else(malformed)?;
         let host = url.host_str().ok_or_else(malformed)?.trim_matches(['[', ']']).to_owned();
         let database = match url.path().trim_matches('/') {
             "" => None,
             number if number.parse::<u64>().is_err() => return Err(malformed()),
-            number => Some(options::database(number).map_err(Failure::usage)?),
+            number => Some(options::parse_database(number).map_err(Failure::usage)?),
         };
         let tls = match url.scheme() {
-            "rediss" | "valkeys" => Some(tls(options).map_err(Failure::usage)?),
+            "rediss" | "valkeys" => Some(source_tls(options).map_err(Failure::usage)?),
             _ if options.source_cacert.is_some() || options.source_cert.is_some() => {
                 return Err(Failure::usage("certificates need a URL that begins with rediss://"));
             }
@@ -64,7 +64,7 @@ fn credentials(url: &Url) -> Vec<Vec<u8>> {
     [decode(url.username()), password].into_iter().filter(|word| !word.is_empty()).collect()
 }
 
-fn tls(options: &Options) -> Result<ClientTls, TlsError> {
+fn source_tls(options: &Options) -> Result<ClientTls, TlsError> {
     let own = options.source_cert.as_deref().zip(options.source_key.as_deref());
     match &options.source_cacert {
         Some(authorities) => ClientTls::pinning(authorities, own),

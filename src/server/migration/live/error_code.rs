@@ -20,8 +20,7 @@ pub(super) enum ErrorCode {
     /// The server is not in cluster mode.
     NoCluster,
     /// Any other `ERR`.
-    General,
-    /// Any other code.
+    GenericErr,
     Other,
 }
 
@@ -36,7 +35,7 @@ impl ErrorCode {
             "WRONGTYPE" => Self::WrongType,
             "ERR" if error.starts_with("ERR unknown command") => Self::UnknownCommand,
             _ if error.contains("cluster support disabled") => Self::NoCluster,
-            "ERR" => Self::General,
+            "ERR" => Self::GenericErr,
             _ => Self::Other,
         }
     }
@@ -46,9 +45,8 @@ impl ErrorCode {
         if let Reply::Error(error) = reply { Some(Self::from_message(error)) } else { None }
     }
 
-    /// Whether Redis gives this error the code `ERR`.
-    pub(super) const fn is_general(self) -> bool {
-        matches!(self, Self::UnknownCommand | Self::NoCluster | Self::General)
+    pub(super) const fn has_err_prefix(self) -> bool {
+        matches!(self, Self::UnknownCommand | Self::NoCluster | Self::GenericErr)
     }
 }
 
@@ -64,10 +62,10 @@ mod tests {
             ("NOPERM User u has no permissions to run the 'dump' command", ErrorCode::Denied),
             ("ERR unknown command 'DUMP', with args beginning with: ", ErrorCode::UnknownCommand),
             ("ERR This instance has cluster support disabled", ErrorCode::NoCluster),
-            ("ERR The command has no key arguments", ErrorCode::General),
+            ("ERR The command has no key arguments", ErrorCode::GenericErr),
         ] {
             assert_eq!(ErrorCode::from_message(error), code, "{error}");
-            assert_eq!(code.is_general(), error.starts_with("ERR "), "{error}");
+            assert_eq!(code.has_err_prefix(), error.starts_with("ERR "), "{error}");
         }
     }
 }

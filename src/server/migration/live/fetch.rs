@@ -5,12 +5,12 @@
 
 use sunstar_base::limits::LONG_VALUE_MAX;
 use sunstar_client::Reply;
-use sunstar_rdb::{Kind, Value, payload};
+use sunstar_rdb::{TypeName, Value, payload};
 
 use super::changes::KeyState;
 use super::connection::{Connection, PAYLOAD_MAX};
 use super::error_code::ErrorCode;
-use super::trouble::{LiveError, is_refusal};
+use super::trouble::{LiveError, is_command_denied};
 use crate::report::unix_time_ms;
 use crate::target::BATCH_BYTES_MAX;
 
@@ -37,7 +37,7 @@ const ASSUMED_COLLECTION_BYTES: usize = 16 << 10;
 
 impl Fetcher {
     pub(super) fn new(mut source: Connection) -> Result<Self, LiveError> {
-        let has_pexpiretime = !is_refusal(&source.try_call(&["PEXPIRETIME", DUMMY_KEY])?);
+        let has_pexpiretime = !is_command_denied(&source.try_call(&["PEXPIRETIME", DUMMY_KEY])?);
         Ok(Self { source, has_pexpiretime, selected_database: 0 })
     }
 
@@ -57,7 +57,7 @@ impl Fetcher {
         Ok(())
     }
 
-    pub(super) fn select(&mut self, database: u64) -> Result<(), LiveError> {
+    pub(super) fn select_database(&mut self, database: u64) -> Result<(), LiveError> {
         if self.selected_database != database {
             self.source.call(&["SELECT", &database.to_string()])?;
             self.selected_database = database;
@@ -71,8 +71,8 @@ impl Fetcher {
         keys: &[&[u8]],
         mut take: impl FnMut(&[u8], KeyState) -> Result<(), LiveError>,
     ) -> Result<(), LiveError> {
-        self.select(database.into())?;
-        let probes = self.probe(keys)?;
+        self.select_database(database.into())?;
+        let probes = self.fetch_key_info(keys)?;
         let (mut first, mut bytes) = (0, 0);
         for last in 0..keys.len() {
             bytes += self.queue_reads(keys[last], probes[last]);
@@ -88,7 +88,7 @@ impl Fetcher {
         Ok(())
     }
 
-    fn probe(&mut self, keys: &[&[u8]]) -> Result<Vec<KeyInfo>, LiveError> {
+    fn fetch_key_info(&mut self, keys: &[&[u8]]) -> Result<Vec<KeyInfo>, LiveError> {
         for key in keys {
             self.source.queue(&[b"STRLEN", *key]);
         }
@@ -154,13 +154,13 @@ impl Fetcher {
             }
             KeyInfo::TooLarge => Value::TooLarge,
             KeyInfo::OtherType => match self.source.receive()? {
-                // The key has changed again since it was probed.
+                // The key's type has changed since the earlier type query, so treat the key as absent for now.
                 Reply::Simple(name)
                     if name == "none" || name == "string" || is_collection(&name) =>
                 {
                     return Ok(KeyState::Absent);
                 }
-                Reply::Simple(name) => Value::Unsupported(Kind(name)),
+                Reply::Simple(name) => Value::Unsupported(TypeName(name)),
                 reply => return Err(LiveError::bad_reply("TYPE", &reply)),
             },
         };
@@ -178,7 +178,9 @@ impl Fetcher {
     fn receive_collection(&mut self) -> Result<Option<Value>, LiveError> {
         match self.source.receive_payload()? {
             Reply::Bulk(bytes) if bytes.len() > PAYLOAD_MAX => Ok(Some(Value::TooLarge)),
-            Reply::Bulk(bytes) => payload::read(&bytes).map(Some).map_err(LiveError::permanent),
+            Reply::Bulk(bytes) => {
+                payload::read_value(&bytes).map(Some).map_err(LiveError::permanent)
+            }
             Reply::Null => Ok(None),
             reply => Err(LiveError::bad_reply("DUMP", &reply)),
         }

@@ -20,7 +20,7 @@ use super::changes::{Changes, KeyState};
 use super::connection::{Connection, IDLE_TIMEOUT};
 use super::fetch::Fetcher;
 use super::key_positions::KeyPositions;
-use super::replication::{Link, Position, read_items, tmpdir_error};
+use super::replication::{Link, StreamPosition, read_items, tmpdir_error};
 use super::switch::{CutoverMonitor, TargetPhase, manual_cutover_hint};
 use super::topology::{Role, Shard, Topology, info_field};
 use super::trouble::LiveError;
@@ -28,7 +28,7 @@ use crate::libraries::Libraries;
 use crate::options::Options;
 use crate::selection::{Action, ImportFilter};
 use crate::skipped::{Origin, Reason, Skip};
-use crate::target::{Content, Target, Write};
+use crate::target::{KeyContent, KeyWrite, Target};
 
 /// How long changes are gathered before they are applied.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
@@ -43,7 +43,6 @@ const CAUGHT_UP_LAG: Duration = Duration::from_secs(1);
 /// The maximum number of consecutive snapshots without catching up. Each one makes the source fork.
 const FULL_SYNCS_MAX: u32 = 3;
 
-/// The state shared by all follower threads of an import.
 pub(super) struct Job {
     pub(super) options: Options,
     pub(super) selection: ImportFilter,
@@ -53,7 +52,7 @@ pub(super) struct Job {
     /// Whether followers may write to the target. With `--flush`, set only once all first snapshots are validated.
     pub(super) may_write: AtomicBool,
     /// Set by the supervisor once all followers have finished.
-    pub(super) stop: AtomicBool,
+    pub(super) should_stop: AtomicBool,
 }
 
 /// A message from a follower thread to the supervisor.
@@ -61,8 +60,7 @@ pub(super) enum Event {
     /// A new snapshot of the source has started, which replaces any earlier one.
     SnapshotStarted,
     Skipped(Skip, Origin),
-    /// The primary's current function libraries.
-    Libraries(Libraries),
+    FunctionLibraries(Libraries),
     Status(Status),
     Failed(Failure),
 }
@@ -72,7 +70,7 @@ pub(super) struct Status {
     pub(super) phase: Phase,
     pub(super) keys: u64,
     pub(super) keys_expected: u64,
-    pub(super) changes: u64,
+    pub(super) change_count: u64,
     pub(super) lag_bytes: u64,
     pub(super) needs_manual_cutover: bool,
 }
@@ -91,7 +89,7 @@ pub(super) enum Phase {
     /// All writes made before the user asked to finish the import have been applied.
     Finished,
     /// The primary rejects writes, and all earlier writes have been applied.
-    SourceFenced,
+    SourceWritesBlocked,
 }
 
 impl From<TargetPhase> for Phase {
@@ -99,17 +97,15 @@ impl From<TargetPhase> for Phase {
         match goal {
             TargetPhase::Following => Self::Following,
             TargetPhase::Finished => Self::Finished,
-            TargetPhase::Fenced => Self::SourceFenced,
+            TargetPhase::WritesBlocked => Self::SourceWritesBlocked,
         }
     }
 }
 
-/// The purpose of one pass over a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
     Checking,
     Writing,
-    /// Validates and writes in a single pass.
     CheckAndWrite,
 }
 
@@ -117,7 +113,7 @@ pub(super) struct Follower<'a> {
     job: &'a Job,
     shard_index: usize,
     shard: &'a Shard,
-    events: &'a SyncSender<(usize, Event)>,
+    event_sender: &'a SyncSender<(usize, Event)>,
     target: Target,
     status: Status,
     libraries: Libraries,
@@ -131,7 +127,7 @@ pub(super) struct Follower<'a> {
     source_id: Option<String>,
     /// The replication offset up to which all writes are applied or buffered. `None` until a snapshot is loaded.
     offset: Option<u64>,
-    /// Snapshots begun since the follower last caught up.
+    /// The number of full copies started since this follower last caught up with the source.
     full_sync_count: u32,
     clock: Clock,
     /// The start of the current wait for data from the primary, used to detect a stalled connection.
@@ -143,14 +139,14 @@ pub(super) struct Follower<'a> {
 
 impl Follower<'_> {
     /// Follows the shard with this number until the job stops or fails.
-    pub(super) fn run(job: &Job, shard_index: usize, events: &SyncSender<(usize, Event)>) {
+    pub(super) fn run(job: &Job, shard_index: usize, event_sender: &SyncSender<(usize, Event)>) {
         let outcome = Target::connect(&job.options).and_then(|target| {
             let (shard, clock) = (&job.topology.shards[shard_index], Clock::new());
             let mut follower = Follower {
                 job,
                 shard_index,
                 shard,
-                events,
+                event_sender,
                 target,
                 status: Status::default(),
                 libraries: Libraries::default(),
@@ -170,7 +166,7 @@ impl Follower<'_> {
                 .map_err(|trouble| trouble.into_failure(&shard.primary))
         });
         if let Err(failure) = outcome {
-            let _ = events.send((shard_index, Event::Failed(failure)));
+            let _ = event_sender.send((shard_index, Event::Failed(failure)));
         }
     }
 
@@ -203,20 +199,20 @@ impl Follower<'_> {
     fn replicate(&mut self, changes: &mut Changes) -> Result<(), LiveError> {
         let mut switch = self.preflight_check()?;
         if self.uses_scan {
-            return self.scan(&mut switch);
+            return self.import_by_scan(&mut switch);
         }
         let resume = self
             .source_id
             .clone()
             .zip(self.offset)
-            .map(|(replication_id, offset)| Position { replication_id, offset });
+            .map(|(replication_id, offset)| StreamPosition { replication_id, offset });
         let Some(mut link) = Link::open(&self.shard.primary, resume.as_ref())? else {
             let primary = &self.shard.primary;
             eprintln!("Redis at {primary} refuses PSYNC: using SCAN and keyspace events");
             (self.uses_scan, self.source_id) = (true, None);
-            return self.scan(&mut switch);
+            return self.import_by_scan(&mut switch);
         };
-        // Fail even if the new primary could resume the stream, because values read from the old one may have been lost.
+        // Fail after a failover even if the stream could resume: values read from the old primary may be lost.
         if *self.source_id.get_or_insert_with(|| link.position.replication_id.clone())
             != link.position.replication_id
         {
@@ -231,10 +227,10 @@ impl Follower<'_> {
             self.enter_phase(Phase::Finished);
             return Ok(());
         }
-        self.follow(&mut link, changes, &mut switch)
+        self.follow_stream(&mut link, changes, &mut switch)
     }
 
-    /// Checks the primary before it is asked for a snapshot, and estimates its keys.
+    /// Validates the source primary before requesting a snapshot, and estimates its number of keys.
     fn preflight_check(&mut self) -> Result<CutoverMonitor, LiveError> {
         let mut fetcher = self.open_fetcher()?;
         let source = &mut fetcher.source;
@@ -310,7 +306,7 @@ impl Follower<'_> {
         if self.job.may_write.load(Ordering::Relaxed) {
             self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
             link.read_snapshot(io::sink(), |item| self.handle_item(item, Pass::CheckAndWrite))?;
-            self.send_event(Event::Libraries(self.libraries.clone()));
+            self.send_event(Event::FunctionLibraries(self.libraries.clone()));
         } else {
             let snapshot = self.spool_and_validate(link)?;
             self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
@@ -333,14 +329,14 @@ impl Follower<'_> {
         file.rewind().map_err(tmpdir_error)?;
         let mut fetcher = self.open_fetcher()?;
         self.verify_source(&mut fetcher.source)?;
-        self.send_event(Event::Libraries(self.libraries.clone()));
+        self.send_event(Event::FunctionLibraries(self.libraries.clone()));
         self.await_writable(|follower| follower.send_keepalive(link))?;
         Ok(BufReader::with_capacity(SPOOL_BUFFER_BYTES, file))
     }
 
     #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
     fn await_writable(&mut self, mut meanwhile: impl FnMut(&mut Self)) -> Result<(), LiveError> {
-        self.target.finish_checks()?;
+        self.target.finish_acl_checks()?;
         self.enter_phase(Phase::ReadyToWrite);
         while !self.job.may_write.load(Ordering::Relaxed) {
             meanwhile(self);
@@ -388,19 +384,19 @@ impl Follower<'_> {
 
     /// Applies the replication stream in rounds. Each round checks whether the primary rejects writes before reading
     /// its offset, so reaching that offset means that every write has been applied.
-    fn follow(
+    fn follow_stream(
         &mut self,
         link: &mut Link,
         changes: &mut Changes,
         switch: &mut CutoverMonitor,
     ) -> Result<(), LiveError> {
         let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
-        while !self.job.stop.load(Ordering::Relaxed) {
+        while !self.job.should_stop.load(Ordering::Relaxed) {
             let goal = self.target_phase(switch, &mut fetcher.source)?;
-            let (end, started) = (self.stream_end(&mut fetcher.source)?, self.clock.now());
+            let (end, started) = (self.fetch_source_offset(&mut fetcher.source)?, self.clock.now());
             loop {
                 link.keep_alive()?;
-                self.collect(link, changes, |command| {
+                self.collect_changes(link, changes, |command| {
                     positions.keys(&mut fetcher.source, command)
                 })?;
                 self.apply(changes, &mut fetcher)?;
@@ -415,7 +411,7 @@ impl Follower<'_> {
                         "its stream of writes has stalled".to_owned(),
                     ));
                 }
-                // Do not fall back to an earlier phase: key expiry advances the offset even while Redis rejects writes.
+                // Never regress the import's phase: expiry advances the offset even while Redis rejects writes.
                 self.enter_phase(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
             }
             self.update_phase(goal, started);
@@ -434,7 +430,7 @@ impl Follower<'_> {
         }
     }
 
-    fn collect(
+    fn collect_changes(
         &mut self,
         link: &mut Link,
         changes: &mut Changes,
@@ -444,10 +440,10 @@ impl Follower<'_> {
         while !changes.is_full()
             && let Some(command) = link.next_command(BATCH_INTERVAL)?
         {
-            self.status.changes += u64::from(changes.add(&command, || keys_of(&command))?);
+            self.status.change_count += u64::from(changes.add(&command, || keys_of(&command))?);
             if command[0] == b"FUNCTION" {
-                changes.skips.extend(self.libraries.apply_command(&command).err());
-                self.send_event(Event::Libraries(self.libraries.clone()));
+                changes.skipped.extend(self.libraries.apply_command(&command).err());
+                self.send_event(Event::FunctionLibraries(self.libraries.clone()));
             }
             (self.offset, self.idle_since) = (Some(link.position.offset), self.clock.now());
             if self.idle_since.since(started) > BATCH_INTERVAL.into() {
@@ -467,20 +463,20 @@ impl Follower<'_> {
             self.target.clear(&self.shard.slots, changes.flushed_dbs.iter().copied())?;
         }
         let mut unknown = BTreeMap::<_, Vec<_>>::new();
-        for (&(database, ref key), state) in &changes.keys {
+        for (&(database, ref key), state) in &changes.key_states {
             match (self.job.selection.key_skip_reason(key), state) {
                 (Some(_), Some(KeyState::Absent)) => {}
-                (Some(reason), _) => changes.skips.push(Skip { reason, name: key.clone() }),
+                (Some(reason), _) => changes.skipped.push(Skip { reason, name: key.clone() }),
                 _ if !self.owns_key(key) => return Err(LiveError::resharded()),
-                (None, Some(state)) => self.write(database, key, state.clone())?,
+                (None, Some(state)) => self.write_key(database, key, state.clone())?,
                 (None, None) => unknown.entry(database).or_default().push(key.as_slice()),
             }
         }
         for (database, keys) in unknown {
-            fetcher.fetch(database, &keys, |key, state| self.write(database, key, state))?;
+            fetcher.fetch(database, &keys, |key, state| self.write_key(database, key, state))?;
         }
         self.target.flush()?;
-        for skip in changes.skips.drain(..) {
+        for skip in changes.skipped.drain(..) {
             self.send_event(Event::Skipped(skip, Origin::LaterWrite));
         }
         changes.clear();
@@ -488,22 +484,22 @@ impl Follower<'_> {
     }
 
     /// Writes a key's new state. An unimportable key is deleted, or the target would keep its old value.
-    fn write(&mut self, database: u8, key: &[u8], state: KeyState) -> Result<(), LiveError> {
+    fn write_key(&mut self, database: u8, key: &[u8], state: KeyState) -> Result<(), LiveError> {
         if let KeyState::Present { value, expiry_ms } = state {
             match self.job.selection.select_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
                 Err(skip) => self.send_event(Event::Skipped(skip, Origin::LaterWrite)),
             }
         }
-        if database != 0 && !self.job.selection.limits.has_collections {
+        if database != 0 && !self.job.selection.limits.supports_collections {
             return Ok(());
         }
         let deletion =
-            Write { database, key: key.to_vec(), content: Content::None, expiry_ms: None };
+            KeyWrite { database, key: key.to_vec(), content: KeyContent::Deleted, expiry_ms: None };
         Ok(self.target.push(deletion)?)
     }
 
-    fn stream_end(&mut self, source: &mut Connection) -> Result<u64, LiveError> {
+    fn fetch_source_offset(&mut self, source: &mut Connection) -> Result<u64, LiveError> {
         info_field(&self.verify_source(source)?, "master_repl_offset")
             .and_then(|offset| offset.parse().ok())
             .ok_or_else(source_replaced_error)
@@ -549,7 +545,7 @@ impl Follower<'_> {
 
     fn send_event(&self, event: Event) {
         // Sending fails only if the supervisor is gone, in which case the process is about to exit.
-        let _ = self.events.send((self.shard_index, event));
+        let _ = self.event_sender.send((self.shard_index, event));
     }
 }
 

@@ -32,7 +32,7 @@ impl KeyPositions {
         let mut question = vec![&b"COMMAND"[..], b"GETKEYS"];
         question.extend(command.iter().map(Vec::as_slice));
         match source.try_call(&question)? {
-            Reply::Error(error) if !ErrorCode::from_message(&error).is_general() => {
+            Reply::Error(error) if !ErrorCode::from_message(&error).has_err_prefix() => {
                 Err(LiveError::bad_reply("COMMAND", &Reply::Error(error)))
             }
             reply => Ok(into_strings(reply).unwrap_or_default()),

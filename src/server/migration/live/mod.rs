@@ -41,7 +41,7 @@ use std::thread;
 use signal_hook::consts::SIGUSR1;
 use sunstar_cli::failure::Failure;
 
-use super::libraries::Registry;
+use super::libraries::LibrarySync;
 use super::options::Options;
 use super::report::Report;
 use super::selection::ImportFilter;
@@ -51,7 +51,6 @@ use follower::{Event, Follower, Job, Phase, Status};
 use switch::{FENCE_MIN_REPLICAS, manual_cutover_hint};
 use topology::Topology;
 
-/// The capacity of the event queue from the follower threads to the supervisor.
 const EVENT_QUEUE_CAPACITY: usize = 64;
 
 pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Result<(), Failure> {
@@ -66,34 +65,35 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     target.check_empty(options, databases)?;
     let selection = ImportFilter { databases, limits: target.limits()? };
     let finish_requested = Arc::new(AtomicBool::new(options.once));
-    signal_hook::flag::register(SIGUSR1, Arc::clone(&finish_requested)).map_err(Failure::failed)?;
-    let (may_write, stop) = ((options.dry_run || !options.flush).into(), false.into());
+    signal_hook::flag::register(SIGUSR1, Arc::clone(&finish_requested))
+        .map_err(Failure::general)?;
+    let (may_write, should_stop) = ((options.dry_run || !options.flush).into(), false.into());
     let job = Arc::new(Job {
         options: options.clone(),
         selection,
         topology,
         finish_requested,
         may_write,
-        stop,
+        should_stop,
     });
     let (sender, events) = sync_channel(EVENT_QUEUE_CAPACITY);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());
         let follow = move || Follower::run(&job, number, &sender);
-        thread::Builder::new().spawn(follow).map_err(Failure::failed)?;
+        thread::Builder::new().spawn(follow).map_err(Failure::general)?;
     }
     drop(sender);
-    supervise(&job, events, &mut target, report)
+    supervise_followers(&job, events, &mut target, report)
 }
 
 /// Handles the follower threads' events. Succeeds only after all have exited, so that none overwrites a client's write.
-fn supervise(
+fn supervise_followers(
     job: &Job,
     events: Receiver<(usize, Event)>,
     target: &mut Target,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let mut registry = Registry::new(&job.options);
+    let mut registry = LibrarySync::new(&job.options);
     let mut statuses = vec![Status::default(); job.topology.shards.len()];
     let mut has_invited = job.options.once || job.options.dry_run;
     for (number, event) in events {
@@ -104,29 +104,31 @@ fn supervise(
                 report.may_have_written = true;
                 report.skipped.reset_snapshot(number);
             }
-            Event::Libraries(all) => registry.set(number, all, &mut report.skipped)?,
+            Event::FunctionLibraries(all) => {
+                registry.set_libraries(number, all, &mut report.skipped)?
+            }
             Event::Status(status) => statuses[number] = status,
         }
-        report.keys = statuses.iter().map(|status| status.keys).sum();
-        report.changes = statuses.iter().map(|status| status.changes).sum();
-        report.progress.show(|| describe(&statuses));
+        report.imported_keys = statuses.iter().map(|status| status.keys).sum();
+        report.change_count = statuses.iter().map(|status| status.change_count).sum();
+        report.progress.show(|| describe_progress(&statuses));
         let phase = slowest_phase(&statuses);
         if phase == Phase::ReadyToWrite && !job.options.skip_unsupported {
             // Report conflicting libraries now. Otherwise they would fail the import after the target has been flushed.
             registry.report_differences(&mut report.skipped)?;
         }
         if phase == Phase::ReadyToWrite || phase >= Phase::CatchingUp {
-            report.skipped.check()?;
-            registry.store(target, &mut report.skipped)?;
-            report.libraries = registry.count();
-            report.skipped.check()?;
+            report.skipped.check_skips_allowed()?;
+            registry.update_target(target, &mut report.skipped)?;
+            report.library_count = registry.stored_count();
+            report.skipped.check_skips_allowed()?;
         }
         if phase == Phase::ReadyToWrite {
             report.skipped.flush()?;
             job.may_write.store(true, Ordering::Relaxed);
         }
         if phase >= Phase::Finished {
-            job.stop.store(true, Ordering::Relaxed);
+            job.should_stop.store(true, Ordering::Relaxed);
         } else if phase == Phase::Following && !std::mem::replace(&mut has_invited, true) {
             report.skipped.flush()?;
             let step = if statuses.iter().any(|status| status.needs_manual_cutover) {
@@ -140,14 +142,14 @@ fn supervise(
         }
     }
     if slowest_phase(&statuses) < Phase::Finished {
-        return Err(Failure::failed(
+        return Err(Failure::general(
             "the source changed during the switch: import again with --flush",
         )
         .mark_cleanup_hint());
     }
     registry.report_differences(&mut report.skipped)?;
-    report.skipped.check()?;
-    report.source_fenced = Some(slowest_phase(&statuses) == Phase::SourceFenced);
+    report.skipped.check_skips_allowed()?;
+    report.source_fenced = Some(slowest_phase(&statuses) == Phase::SourceWritesBlocked);
     Ok(())
 }
 
@@ -155,7 +157,7 @@ fn slowest_phase(statuses: &[Status]) -> Phase {
     statuses.iter().map(|status| status.phase).min().unwrap_or_default()
 }
 
-fn describe(statuses: &[Status]) -> String {
+fn describe_progress(statuses: &[Status]) -> String {
     let sum = |field: fn(&Status) -> u64| statuses.iter().map(field).fold(0, u64::saturating_add);
     match slowest_phase(statuses) {
         Phase::Connecting => "waiting for Redis".to_owned(),
@@ -167,9 +169,9 @@ fn describe(statuses: &[Status]) -> String {
         }
         _ => format!(
             "following: {} writes, {} bytes behind, {} of {} primaries fenced",
-            sum(|it| it.changes),
+            sum(|it| it.change_count),
             sum(|it| it.lag_bytes),
-            sum(|it| (it.phase == Phase::SourceFenced).into()),
+            sum(|it| (it.phase == Phase::SourceWritesBlocked).into()),
             statuses.len()
         ),
     }

@@ -11,7 +11,7 @@ use sunstar_commands::Command;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
-use super::trouble::{LiveError, is_refusal};
+use super::trouble::{LiveError, is_command_denied};
 
 /// Subscribes to both keyspace and keyevent channels, since the source may publish on either.
 const SUBSCRIBE_COMMAND: [&str; 2] = ["PSUBSCRIBE", "__key*__:*"];
@@ -36,7 +36,7 @@ impl Subscription {
         let mut connection = Connection::open(source)?;
         match connection.try_call(&SUBSCRIBE_COMMAND)? {
             Reply::Array(_) => Ok(Some(Self(connection))),
-            reply if is_refusal(&reply) => Ok(None),
+            reply if is_command_denied(&reply) => Ok(None),
             reply => Err(LiveError::bad_reply(SUBSCRIBE_COMMAND[0], &reply)),
         }
     }
@@ -80,10 +80,10 @@ fn parse_event(channel: &[u8], message: &[u8]) -> Option<Notification> {
     (event != b"keymiss").then(|| Notification::Changed { database, key: key.to_vec(), is_removal })
 }
 
-/// Commands that change keys and cause no events.
+/// Commands that change keys without emitting keyspace events.
 const EVENTLESS_COMMANDS: [&str; 4] = ["flushall", "flushdb", "swapdb", "sflush"];
 
-/// Commands that may load, make or change keys without events, even if Sunstar knows their names.
+/// Commands that may load, create or change keys without keyspace events, even if Sunstar knows them.
 const MAYBE_EVENTLESS_COMMANDS: [&str; 9] = [
     "debug",
     "replicaof",
@@ -96,7 +96,7 @@ const MAYBE_EVENTLESS_COMMANDS: [&str; 9] = [
     "xreadgroup",
 ];
 
-/// Commands that Sunstar lacks, but which are known to change no key without an event.
+/// Redis commands that Sunstar lacks, but that never change a key without emitting a keyspace event.
 const EVENT_SAFE_COMMANDS: &str = "bgrewriteaof bgsave module psync replconf save sync waitaof";
 
 /// A sample of the source's settings and command counts, used to detect writes that keyspace events missed.
@@ -105,22 +105,22 @@ pub(super) struct EventCoverage {
     event_classes: Option<Vec<u8>>,
     /// The call count of each command, from `INFO commandstats`. Empty if that is denied.
     call_counts: BTreeMap<String, u64>,
-    /// The source's count of configuration changes, just before and just after its event setting was read.
+    /// The source's count of configuration changes, just before and just after `notify-keyspace-events` was read.
     config_changes: [i128; 2],
 }
 
 impl EventCoverage {
     pub(super) fn sample(source: &mut Connection) -> Result<Self, LiveError> {
         const EVENTS_SETTING: &str = "notify-keyspace-events";
-        let before = Self::new(None, &source.info("commandstats")?)
-            .reconfigurations(source.config_get_count);
-        let classes = source.settings(EVENTS_SETTING)?.remove(EVENTS_SETTING.as_bytes());
+        let before =
+            Self::new(None, &source.info("commandstats")?).config_changes(source.config_get_count);
+        let classes = source.config_get(EVENTS_SETTING)?.remove(EVENTS_SETTING.as_bytes());
         let now = Self::new(classes, &source.info("commandstats")?);
-        Ok(Self { config_changes: [before, now.reconfigurations(source.config_get_count)], ..now })
+        Ok(Self { config_changes: [before, now.config_changes(source.config_get_count)], ..now })
     }
 
     /// Counts configuration changes. Before Redis 7, all `CONFIG` calls count, except the import's `own_calls`.
-    fn reconfigurations(&self, own_calls: u64) -> i128 {
+    fn config_changes(&self, own_calls: u64) -> i128 {
         match self.call_count("config") {
             0 => self.call_count("config|set").into(),
             all => i128::from(all) - i128::from(own_calls),
@@ -155,7 +155,7 @@ impl EventCoverage {
         {
             return Some("has reset its statistics, which may hide a flush".to_owned());
         }
-        // A single `CONFIG SET`, such as the one that blocks writes, cannot turn events off and on again.
+        // Allow one `CONFIG SET`, such as the one that blocks writes: turning events off and on again takes two.
         if self.config_changes[1] - earlier.config_changes[0] > 1 {
             return Some(
                 "has run CONFIG several times, which may have paused its events".to_owned(),

@@ -31,7 +31,7 @@ pub fn cluster_nodes(text: &str) -> Option<Vec<SlotSet>> {
 pub fn redis_replies(bytes: &[u8], arguments: usize) -> Vec<(Reply, u64, Vec<usize>)> {
     let mut replies = ReplyReader { input: bytes, bytes_read: 0 };
     let next = || {
-        let reply = replies.value(super::connection::REPLY_DEPTH_MAX, VALUE_MAX).ok()?;
+        let reply = replies.read_value(super::connection::REPLY_DEPTH_MAX, VALUE_MAX).ok()?;
         let keys =
             fixed_positions(&reply).into_iter().flat_map(|keys| keys.find(arguments, |_| b""));
         let keys = keys.collect();

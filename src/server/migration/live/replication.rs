@@ -9,23 +9,21 @@ use sunstar_rdb::{Error, Item, Reader};
 
 use super::connection::{Connection, into_strings};
 use super::endpoint::Endpoint;
-use super::trouble::{LiveError, is_refusal};
+use super::trouble::{LiveError, is_command_denied};
 use crate::skipped::describe_rdb_error;
 
-/// A position in a primary's replication stream.
 #[derive(Clone)]
-pub(super) struct Position {
+pub(super) struct StreamPosition {
     /// The replication ID. It changes when the primary restarts or is replaced.
     pub(super) replication_id: String,
-    /// The byte offset in the replication stream.
     pub(super) offset: u64,
 }
 
 pub(super) struct Link {
     connection: Connection,
     /// The stream position after the last command returned, or else the snapshot's position.
-    pub(super) position: Position,
-    /// Whether a snapshot comes before the stream.
+    pub(super) position: StreamPosition,
+    /// Whether the primary sends a snapshot before the replication stream.
     pub(super) has_snapshot: bool,
     /// The database in which the stream after the snapshot begins.
     pub(super) initial_database: u64,
@@ -36,11 +34,11 @@ impl Link {
     /// replication.
     pub(super) fn open(
         primary: &Endpoint,
-        resume: Option<&Position>,
+        resume: Option<&StreamPosition>,
     ) -> Result<Option<Self>, LiveError> {
         let mut connection = Connection::open(primary)?;
         match connection.try_call(&["REPLCONF", "capa", "eof", "capa", "psync2"])? {
-            reply if is_refusal(&reply) => return Ok(None),
+            reply if is_command_denied(&reply) => return Ok(None),
             reply @ Reply::Error(_) => return Err(LiveError::bad_reply("REPLCONF", &reply)),
             _ => {}
         }
@@ -53,7 +51,7 @@ impl Link {
             }
             None => connection.try_call(&["PSYNC", "?", "-1"])?,
         };
-        if is_refusal(&reply) {
+        if is_command_denied(&reply) {
             return Ok(None);
         }
         let unexpected = || LiveError::bad_reply("PSYNC", &reply);
@@ -66,24 +64,24 @@ impl Link {
                 (&["CONTINUE", history], Some(at)) => (history, at.offset, false),
                 _ => return Err(unexpected()),
             };
-        let position = Position { replication_id: history.to_owned(), offset };
+        let position = StreamPosition { replication_id: history.to_owned(), offset };
         Ok(Some(Self { connection, position, has_snapshot, initial_database: 0 }))
     }
 
-    /// Reads the snapshot, which is either length-prefixed or delimited by a marker. Also writes its bytes to `copy`.
+    /// Reads the snapshot, which is either length-prefixed or delimited by a marker. Also writes its bytes to `copy_writer`.
     pub(super) fn read_snapshot(
         &mut self,
-        copy: impl Write,
+        copy_writer: impl Write,
         take: impl FnMut(Item) -> Result<(), LiveError>,
     ) -> Result<(), LiveError> {
-        let header = self.connection.line()?;
+        let header = self.connection.read_line()?;
         if let Some(error) = header.strip_prefix('-') {
             return Err(LiveError::Permanent(format!("it cannot take a snapshot: {error}")));
         }
         let mut input = self.connection.raw_reader();
-        let mut tee = Tee { input: &mut input, copy, failure: None };
+        let mut tee = Tee { input: &mut input, copy_writer, failure: None };
         let ending = read_items(&mut tee, take);
-        tee.failure.map_or_else(|| tee.copy.flush(), Err).map_err(tmpdir_error)?;
+        tee.failure.map_or_else(|| tee.copy_writer.flush(), Err).map_err(tmpdir_error)?;
         let length;
         (length, self.initial_database) = ending?;
         let is_whole = if let Some(marker) = header.strip_prefix("$EOF:") {
@@ -118,8 +116,8 @@ impl Link {
         Ok(Some(command))
     }
 
-    /// Keeps the link alive, and starts the stream after a diskless snapshot. The offset is always 0: the target
-    /// cannot be promoted, so neither `WAIT` nor `FAILOVER` may count on it.
+    /// Sends `REPLCONF ACK`, which keeps the link alive and starts the stream after a diskless snapshot. The offset is
+    /// always 0: the target cannot be promoted, so neither `WAIT` nor `FAILOVER` may count on it.
     pub(super) fn keep_alive(&mut self) -> Result<(), LiveError> {
         self.connection.queue(&["REPLCONF", "ACK", "0"]);
         self.connection.send()
@@ -148,25 +146,25 @@ pub(super) fn read_items(
     }
 }
 
-/// A reader that also writes every byte it reads to `copy`.
+/// A reader that also writes every byte it reads to `copy_writer`.
 struct Tee<R, W> {
     input: R,
-    copy: W,
-    /// The error from writing to `copy`, kept separately so that it is not blamed on the source.
+    copy_writer: W,
+    /// The error from writing to `copy_writer`, kept separately so that it is not blamed on the source.
     failure: Option<io::Error>,
 }
 
 impl<R: Read, W: Write> Read for Tee<R, W> {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(room)?;
-        self.failure = self.copy.write_all(&room[..count]).err();
+        self.failure = self.copy_writer.write_all(&room[..count]).err();
         if self.failure.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(count) }
     }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
 pub(super) fn tmpdir_error(error: io::Error) -> Failure {
-    Failure::failed(format!(
+    Failure::general(format!(
         "cannot keep the snapshot in {} while it is checked: {error}; set TMPDIR to a directory with room for it",
         std::env::temp_dir().display()
     ))

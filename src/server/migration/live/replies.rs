@@ -7,22 +7,21 @@ use sunstar_client::Reply;
 
 use super::trouble::LiveError;
 
-const LINE_MAX: u64 = 64 << 10;
+const LINE_BYTES_MAX: u64 = 64 << 10;
 
 pub(super) struct ReplyReader<R> {
     pub(super) input: R,
-    /// Bytes of all lines and values read so far.
     pub(super) bytes_read: u64,
 }
 
 impl<R: BufRead> ReplyReader<R> {
     /// The next line that is not empty. Redis sends empty ones while it prepares a snapshot.
-    pub(super) fn line(&mut self) -> Result<String, LiveError> {
+    pub(super) fn read_line(&mut self) -> Result<String, LiveError> {
         let mut line = Vec::new();
         while line.trim_ascii().is_empty() {
             line.clear();
             self.bytes_read +=
-                (&mut self.input).take(LINE_MAX).read_until(b'\n', &mut line)? as u64;
+                (&mut self.input).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? as u64;
             if !line.ends_with(b"\n") {
                 return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
             }
@@ -31,11 +30,11 @@ impl<R: BufRead> ReplyReader<R> {
     }
 
     /// Reads a value nested at most `depth` levels deep. Truncates a longer string to `limit + 1` bytes.
-    pub(super) fn value(&mut self, depth: usize, limit: usize) -> Result<Reply, LiveError> {
+    pub(super) fn read_value(&mut self, depth: usize, limit: usize) -> Result<Reply, LiveError> {
         let malformed =
             || LiveError::permanent("it does not speak Redis' protocol: check the port");
         let depth = depth.checked_sub(1).ok_or_else(malformed)?;
-        let line = self.line()?;
+        let line = self.read_line()?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         Ok(match Line::parse(line.as_bytes()).ok_or_else(malformed)? {
             Line::Token(Token::Simple(bytes)) => Reply::Simple(text(bytes)),
@@ -43,14 +42,14 @@ impl<R: BufRead> ReplyReader<R> {
             Line::Token(Token::Integer(number)) => Reply::Integer(number),
             Line::Token(Token::Null | Token::NullArray) => Reply::Null,
             Line::Token(Token::Array(count)) => Reply::Array(
-                (0..count).map(|_| self.value(depth, limit)).collect::<Result<_, _>>()?,
+                (0..count).map(|_| self.read_value(depth, limit)).collect::<Result<_, _>>()?,
             ),
-            Line::Bulk(length) => Reply::Bulk(self.bulk(length, limit)?),
+            Line::Bulk(length) => Reply::Bulk(self.read_bulk(length, limit)?),
             _ => return Err(malformed()),
         })
     }
 
-    fn bulk(&mut self, length: usize, limit: usize) -> io::Result<Vec<u8>> {
+    fn read_bulk(&mut self, length: usize, limit: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length.min(limit + 1)];
         self.input.read_exact(&mut bytes)?;
         if length > bytes.len() {

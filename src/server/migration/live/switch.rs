@@ -10,8 +10,8 @@ use super::endpoint::Endpoint;
 use super::topology::{Role, info_field};
 use super::trouble::LiveError;
 
-/// A primary is *fenced* when `min-replicas-to-write` is at least this: it serves reads and refuses writes.
-/// No real setup has so many replicas, so an outage is never mistaken for the switch.
+/// A primary is *fenced* when `min-replicas-to-write` is at least this: it serves reads and refuses writes. No real
+/// setup has so many replicas, so an outage is never mistaken for the cutover.
 pub(super) const FENCE_MIN_REPLICAS: i64 = 999;
 
 /// The phase that the import enters once it has applied all of the source's current data.
@@ -20,18 +20,18 @@ pub(super) enum TargetPhase {
     Following,
     /// The user has asked to finish the import.
     Finished,
-    Fenced,
+    WritesBlocked,
 }
 
 pub(super) struct CutoverMonitor {
     role: Role,
     /// A connection to the source's primary, if the source is a replica and the same credentials work.
     primary: Option<Connection>,
-    /// Whether the connection to the primary has broken. The link to the replica is then kept, because a replica
-    /// without a primary accepts no new one.
+    /// Whether the connection to the source's primary has broken. The replication link to the source is then kept open,
+    /// because a replica without a primary accepts no new link.
     pub(super) has_lost_primary: bool,
     endpoint: Endpoint,
-    /// The pending phase, and the primary's offset that the replica must reach. Sampled once, as pings advance it.
+    /// The next import phase, and the primary offset that the replica must reach first. Read once, as pings raise it.
     awaited_offset: Option<(TargetPhase, u64)>,
 }
 
@@ -73,7 +73,7 @@ impl CutoverMonitor {
         let unfenced = if finish { TargetPhase::Finished } else { TargetPhase::Following };
         let goal_of = |primary: &mut Connection| {
             is_fenced(primary)
-                .map(|it| if it == Some(true) { TargetPhase::Fenced } else { unfenced })
+                .map(|it| if it == Some(true) { TargetPhase::WritesBlocked } else { unfenced })
         };
         if self.has_lost_primary {
             self.primary = connect_to_primary(&source.info("replication")?, &self.endpoint);
@@ -122,7 +122,7 @@ fn replication_offsets(primary: &str, replica: &str) -> Option<(u64, u64)> {
 
 /// Returns whether `min-replicas-*` makes the primary reject writes, or `None` if unknown. A max lag of 0 disables it.
 fn is_fenced(primary: &mut Connection) -> Result<Option<bool>, LiveError> {
-    let settings = primary.settings("min-replicas-*")?;
+    let settings = primary.config_get("min-replicas-*")?;
     let number = |name: &str| decimal::read(settings.get(name.as_bytes())?);
     let both = number("min-replicas-to-write").zip(number("min-replicas-max-lag"));
     Ok(both.map(|(replicas, lag)| replicas >= FENCE_MIN_REPLICAS && lag > 0))

@@ -13,10 +13,9 @@ use super::trouble::LiveError;
 pub(super) struct Topology {
     /// The source's shards, which together cover every slot.
     pub(super) shards: Vec<Shard>,
-    /// The replication role of the shards' servers.
     pub(super) role: Role,
     /// The slot assignment of a Redis Cluster, or `None` for a standalone server.
-    owners: Option<SlotsByNode>,
+    slot_owners: Option<SlotsByNode>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,21 +70,25 @@ impl Topology {
             return Ok(if role == Role::Unknown { Self { role, ..cluster } } else { cluster });
         }
         let shards = vec![Shard { primary: seed.clone(), slots: SlotSet::full() }];
-        Ok(Self { shards, role, owners: None })
+        Ok(Self { shards, role, slot_owners: None })
     }
 
     /// Fails if the connected node reports different primaries or slots, or a slot in migration.
     pub(super) fn verify(&self, connection: &mut Connection) -> Result<(), LiveError> {
-        let Some(expected) = &self.owners else { return Ok(()) };
+        let Some(expected) = &self.slot_owners else { return Ok(()) };
         let nodes = connection.call_for_text(&["CLUSTER", "NODES"])?;
-        if owners(&nodes) == *expected { Ok(()) } else { Err(LiveError::resharded()) }
+        if parse_slot_owners(&nodes) == *expected { Ok(()) } else { Err(LiveError::resharded()) }
     }
 
     pub(super) fn from_cluster_nodes(nodes: &str, seed: &Endpoint) -> Result<Self, LiveError> {
         let shard = |[_, address, ranges]: [&str; 3]| {
-            Some(Shard { primary: endpoint(address, seed)?, slots: slots(ranges)? })
+            Some(Shard {
+                primary: parse_endpoint(address, seed)?,
+                slots: parse_slot_ranges(ranges)?,
+            })
         };
-        let shards: Vec<_> = primaries(nodes).map(shard).collect::<Option<_>>().unwrap_or_default();
+        let shards: Vec<_> =
+            parse_primaries(nodes).map(shard).collect::<Option<_>>().unwrap_or_default();
         let has_one_owner =
             |slot| shards.iter().filter(|shard| shard.slots.contains(slot)).count() == 1;
         if !Slot::all().all(has_one_owner) {
@@ -93,7 +96,7 @@ impl Topology {
                 "slots are moving or unassigned: see `redis-cli --cluster check`",
             ));
         }
-        Ok(Self { shards, role: Role::Primary, owners: Some(owners(nodes)) })
+        Ok(Self { shards, role: Role::Primary, slot_owners: Some(parse_slot_owners(nodes)) })
     }
 }
 
@@ -104,25 +107,24 @@ fn is_standalone(connection: &mut Connection) -> Result<bool, LiveError> {
     Ok(fields.as_chunks().0.contains(&mode))
 }
 
-/// A field of the reply to `INFO`.
 pub(super) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
-/// ID, address and ranges of each node that has slots.
-fn primaries(nodes: &str) -> impl Iterator<Item = [&str; 3]> {
+/// Yields the ID, address and slot ranges of each node that owns slots.
+fn parse_primaries(nodes: &str) -> impl Iterator<Item = [&str; 3]> {
     nodes.lines().filter_map(|line| {
         let mut words = line.trim_end().splitn(9, ' ');
         Some([words.next()?, words.next()?, words.nth(6)?])
     })
 }
 
-fn owners(nodes: &str) -> SlotsByNode {
-    primaries(nodes).map(|[id, _, ranges]| (id.to_owned(), ranges.to_owned())).collect()
+fn parse_slot_owners(nodes: &str) -> SlotsByNode {
+    parse_primaries(nodes).map(|[id, _, ranges]| (id.to_owned(), ranges.to_owned())).collect()
 }
 
 /// Reads `ip:port@bus[,hostname]`. A node that never met another does not know its own IP address.
-fn endpoint(address: &str, seed: &Endpoint) -> Option<Endpoint> {
+fn parse_endpoint(address: &str, seed: &Endpoint) -> Option<Endpoint> {
     let (ip, port) = address.split('@').next()?.rsplit_once(':')?;
     let hostname = address.split(',').nth(1).unwrap_or_default();
     let host = [hostname, ip, &seed.host].into_iter().find(|host| !host.is_empty())?;
@@ -130,7 +132,7 @@ fn endpoint(address: &str, seed: &Endpoint) -> Option<Endpoint> {
 }
 
 /// Parses slot ranges. Returns `None` if they are malformed or include a migrating slot (in brackets).
-fn slots(ranges: &str) -> Option<SlotSet> {
+fn parse_slot_ranges(ranges: &str) -> Option<SlotSet> {
     let mut slots = SlotSet::new();
     for range in ranges.split(' ') {
         let (first, last) = range.split_once('-').unwrap_or((range, range));

@@ -9,14 +9,12 @@ use sunstar_client::Reply;
 use super::endpoint::Endpoint;
 use super::error_code::ErrorCode;
 
-/// An error while importing from a running Redis.
 #[derive(Debug)]
 pub(super) enum LiveError {
     /// A temporary error that reconnecting may fix.
     Transient(String),
     /// A transient error from a replica that has lost its primary. The message already suggests `--flush`.
     PrimaryLost(String),
-    /// A permanent error caused by the source.
     Permanent(String),
     /// The source has changed in a way that the import cannot follow. The message already suggests `--flush`.
     SourceChanged(String),
@@ -68,7 +66,7 @@ impl LiveError {
                 "Redis at {endpoint}: {cause}; check that it runs, its address, and whether it uses TLS (rediss://)"
             )),
             Self::Permanent(cause) | Self::SourceChanged(cause) => {
-                Failure::failed(format!("Redis at {endpoint}: {cause}"))
+                Failure::general(format!("Redis at {endpoint}: {cause}"))
             }
             Self::Other(failure) => failure,
         };
@@ -77,8 +75,9 @@ impl LiveError {
 }
 
 /// Whether a reply says that the command is denied, renamed or switched off.
-pub(super) fn is_refusal(reply: &Reply) -> bool {
-    ErrorCode::from_reply(reply).is_some_and(|code| code == ErrorCode::Denied || code.is_general())
+pub(super) fn is_command_denied(reply: &Reply) -> bool {
+    ErrorCode::from_reply(reply)
+        .is_some_and(|code| code == ErrorCode::Denied || code.has_err_prefix())
 }
 
 impl From<io::Error> for LiveError {

@@ -13,7 +13,7 @@ fn write_snapshot(writer: &mut Writer, number: u64, index: u64) {
     }
 }
 
-fn snapshots(disk: &Disk) -> Vec<u64> {
+fn snapshot_indexes(disk: &Disk) -> Vec<u64> {
     let found = snapshots_in(&disk.cores()[0].volume);
     found.into_iter().map(|(_, index)| index.0).collect()
 }
@@ -37,9 +37,9 @@ fn a_snapshot_is_durable_once_complete_and_renamed() {
                 done += 1;
             }
         }
-        writer.disk.power_loss();
+        writer.disk.lose_power();
         writer.disk.cores_mut()[0].sync_for_recovery();
-        let found = snapshots(&writer.disk);
+        let found = snapshot_indexes(&writer.disk);
         let newest = *found.last().expect("one of them");
         assert!(newest == 7 || done < 2, "{seed}: {found:?} after {done} pieces");
         let file = writer.disk.cores()[0].volume.open(FileName::Snapshot(GROUP, Index(newest)));
@@ -55,7 +55,8 @@ fn a_snapshot_is_durable_once_complete_and_renamed() {
 #[test]
 fn a_corrupt_snapshot_can_be_repaired() {
     let mut writer = sealed_writer(3, 1);
-    let bad = FilePosition { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), at: 151 };
+    let bad =
+        FilePosition { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), offset: 151 };
     let written = |writer: &mut Writer, number, index| {
         write_snapshot(writer, number, index);
         while writer.disk.poll(writer.now).is_some() || writer.disk.deadline().is_some() {
@@ -80,7 +81,7 @@ fn a_corrupt_snapshot_can_be_repaired() {
         let mut writer = sealed_writer(3, 1);
         written(&mut writer, 1, 5);
         assert!(writer.disk.flip_bit(bad));
-        writer.disk.power_loss();
+        writer.disk.lose_power();
         writer.disk.wipe_core(CORE);
         (0..count).for_each(|earlier| written(&mut writer, earlier, 1));
         written(&mut writer, count, 5);
@@ -96,7 +97,7 @@ fn snapshots_fail_on_a_full_disk_and_can_be_removed() {
     write_snapshot(&mut writer, 1, 5);
     writer.now = writer.now + LONG_WAIT;
     assert_eq!(writer.disk.poll(writer.now), Some((CORE, Output::SnapshotFailed(1))));
-    assert_eq!(snapshots(&writer.disk), [0; 0]);
+    assert_eq!(snapshot_indexes(&writer.disk), [0; 0]);
     let mut writer = sealed_writer(2, 1);
     write_snapshot(&mut writer, 1, 5);
     writer.disk.remove_snapshots(writer.now, CORE, GROUP);
@@ -107,6 +108,6 @@ fn snapshots_fail_on_a_full_disk_and_can_be_removed() {
     }
     let written = Output::SnapshotWritten(1);
     assert_eq!(done, [written.clone(), written, Output::SnapshotsRemoved(GROUP)]);
-    writer.disk.power_loss();
-    assert_eq!(snapshots(&writer.disk), [0; 0]);
+    writer.disk.lose_power();
+    assert_eq!(snapshot_indexes(&writer.disk), [0; 0]);
 }

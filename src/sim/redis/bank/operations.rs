@@ -5,12 +5,12 @@ use fastrand::Rng;
 use super::BANK_CLIENTS;
 
 /// The bank's branches. Each is one slot with an account, a list and a set.
-const BRANCHES: [&str; 4] = ["north", "east", "south", "west"];
+const BANK_BRANCHES: [&str; 4] = ["north", "east", "south", "west"];
 
 /// The total number of elements in the lists, and also in the sets.
 pub(super) const ELEMENT_COUNT: i64 = 12;
 
-/// The index of the branch whose slot holds the shared counter.
+/// The index of the bank branch whose slot holds the shared counter.
 const COUNTER_BRANCH: usize = 0;
 
 /// A transfer whose amount depends on the balance, the time and a random number, so it differs in each attempt.
@@ -89,7 +89,6 @@ pub(super) enum Activity {
     CheckPersisted(usize, bool),
 }
 
-/// How a command accesses the shared counter.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Mode {
     /// A command that the gateway translates to a native operation.
@@ -102,16 +101,16 @@ pub(super) enum Mode {
 #[derive(Clone, Debug)]
 pub(super) enum Expected {
     Initialized,
-    /// The client's next count of transactions (index 0) or single-slot writes (index 1).
+    /// The next value of the client's counter of transactions (index 0) or single-slot writes (index 1).
     NextWriteCount(usize),
     ListElement,
     /// Balances that sum to zero, followed by transaction counts that are at least these acknowledged ones.
     Balances(Vec<i64>),
     /// The total balance, and the numbers of list elements, set members and distinct set members.
     AuditTotals,
-    /// A unique counter value greater than this one.
+    /// A unique counter value greater than the given bound.
     CounterAbove(i64),
-    /// A counter value of at least this.
+    /// A counter value no less than the given bound.
     CounterAtLeast(i64),
     OneKeyFound,
     TtlSet(usize),
@@ -119,23 +118,23 @@ pub(super) enum Expected {
     KeyExists(bool),
 }
 
-/// The key prefix of each branch.
+/// The key prefix of each bank branch.
 #[derive(Debug, Default)]
-pub(super) struct KeyPrefixes([String; BRANCHES.len()]);
+pub(super) struct KeyPrefixes([String; BANK_BRANCHES.len()]);
 
 impl RoundKind {
     pub(super) fn choose(random: &mut Rng) -> Self {
         match random.u8(..8) {
             0..3 => Self::Transfers,
             3..5 => Self::SharedCounter,
-            5..7 => Self::MovingKey(random.usize(..BRANCHES.len())),
+            5..7 => Self::MovingKey(random.usize(..BANK_BRANCHES.len())),
             _ => Self::ExpiringKeys,
         }
     }
 
     /// Picks the next operation for the client with index `at`.
     pub(super) fn pick_next(self, at: usize, may_use_all: bool, random: &mut Rng) -> Activity {
-        let [from, to] = [(); 2].map(|()| random.usize(..BRANCHES.len()));
+        let [from, to] = [(); 2].map(|()| random.usize(..BANK_BRANCHES.len()));
         let way =
             [Mode::Native, Mode::Call, Mode::Script(from, false), Mode::Script(from, true)][to];
         match (self, random.u8(..24)) {
@@ -170,7 +169,7 @@ impl Activity {
 impl KeyPrefixes {
     /// Builds the prefixes from `tags`. Any remaining branches get their own hash tags.
     pub(super) fn new(mut tags: impl Iterator<Item = String>) -> Self {
-        Self(BRANCHES.map(|name| tags.next().unwrap_or_else(|| format!("{{{name}}}")) + name))
+        Self(BANK_BRANCHES.map(|name| tags.next().unwrap_or_else(|| format!("{{{name}}}")) + name))
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &String> {
@@ -181,16 +180,16 @@ impl KeyPrefixes {
     pub(super) fn command(&self, business: Activity, at: usize) -> String {
         let (count, tickets) = (self.count_key(at), self.key(COUNTER_BRANCH, "tickets"));
         let loan = |place| self.key(place, &format!("loan{at}"));
-        let everywhere = |kind| (0..BRANCHES.len()).map(move |place| self.key(place, kind));
+        let everywhere = |kind| (0..BANK_BRANCHES.len()).map(move |place| self.key(place, kind));
         match business {
             Activity::Initialize => {
-                let batons = (0..BRANCHES.len()).map(|place| self.moving_key(place, false));
+                let batons = (0..BANK_BRANCHES.len()).map(|place| self.moving_key(place, false));
                 let keys = [self.key(0, "list"), self.key(1, "set")].into_iter().chain(batons);
                 format!("{} {ELEMENT_COUNT}", script("EVAL", INIT_SCRIPT, keys))
             }
             Activity::Audit => {
                 let keys_of = |place| ["money", "list", "set"].map(|kind| self.key(place, kind));
-                script("EVAL_RO", AUDIT_SCRIPT, (0..BRANCHES.len()).flat_map(keys_of))
+                script("EVAL_RO", AUDIT_SCRIPT, (0..BANK_BRANCHES.len()).flat_map(keys_of))
             }
             Activity::ReadAccounts => {
                 let keys =
@@ -238,7 +237,7 @@ impl KeyPrefixes {
 
     /// Returns the key of `kind` in branch `place`. The branch index wraps around.
     fn key(&self, place: usize, kind: &str) -> String {
-        format!("{}{kind}", self.0[place % BRANCHES.len()])
+        format!("{}{kind}", self.0[place % BANK_BRANCHES.len()])
     }
 
     fn moving_key(&self, place: usize, is_in_next: bool) -> String {

@@ -7,7 +7,7 @@ use fastrand::Rng;
 use sunstar_base::collections::ColdSort;
 
 /// Elements that one command adds while the collection is filled.
-const FILL_BATCH: usize = 360;
+const FILL_BATCH_ELEMENTS: usize = 360;
 
 /// The sizes at which filling stops: within the small encoding, and beyond it.
 const TARGET_SIZES: [usize; 3] = [0, 1, 1_000];
@@ -17,7 +17,7 @@ const REPLY_BYTES_PER_ELEMENT: usize = 64;
 
 /// One collection. Elements, fields, values and scores are numbers.
 #[derive(Debug)]
-pub(super) struct Model {
+pub(super) struct CollectionModel {
     /// The collection's key. Its first letter gives the type, as in command names.
     key: &'static str,
     target_size: usize,
@@ -26,7 +26,7 @@ pub(super) struct Model {
     map: BTreeMap<u64, u64>,
 }
 
-impl Model {
+impl CollectionModel {
     pub(super) fn new(key: &'static str, reply_max: usize, random: &mut Rng) -> Self {
         let target_size = TARGET_SIZES[random.usize(..TARGET_SIZES.len())]
             .min(reply_max / REPLY_BYTES_PER_ELEMENT);
@@ -46,7 +46,7 @@ impl Model {
         let width = if matches!(add, "HSET" | "ZADD") { 2 } else { 1 };
         let pattern = match random.u8(..40) {
             _ if self.len() < self.target_size => {
-                add.to_owned() + &" new".repeat(width * FILL_BATCH)
+                add.to_owned() + &" new".repeat(width * FILL_BATCH_ELEMENTS)
             }
             choice if choice < 12 || self.len() == 0 => add.to_owned() + &" new".repeat(width),
             12 if random.bool() => "DEL".to_owned(),
@@ -140,12 +140,14 @@ impl Model {
                 let popped = numbers.first().and_then(|member| self.map.remove_entry(member));
                 return vec![popped.unwrap_or_default().0];
             }
-            ("ZRANGE", _) => return self.sorted().concat(),
+            ("ZRANGE", _) => return self.sorted_by_score().concat(),
             ("ZRANK", &[old]) => {
-                return vec![self.sorted().iter().take_while(|it| it[0] != old).count() as u64];
+                return vec![
+                    self.sorted_by_score().iter().take_while(|it| it[0] != old).count() as u64
+                ];
             }
             ("ZPOPMIN", _) => {
-                let first = self.sorted()[0];
+                let first = self.sorted_by_score()[0];
                 self.map.remove(&first[0]);
                 return first.into();
             }
@@ -154,7 +156,7 @@ impl Model {
         vec![self.len().abs_diff(before) as u64]
     }
 
-    fn sorted(&self) -> Vec<[u64; 2]> {
+    fn sorted_by_score(&self) -> Vec<[u64; 2]> {
         let mut all: Vec<_> = self.map.iter().map(|(&member, &score)| [member, score]).collect();
         all.cold_sort_by_key(|&[_, score]| score);
         all

@@ -40,11 +40,10 @@ impl<'a> DeferredAcks<'a> {
             value.extend_from_slice(&id.to_bytes());
             value.extend_from_slice(&owner.key());
         }
-        sort(value[size_of::<u64>()..].as_chunks_mut().0);
+        sort_acks(value[size_of::<u64>()..].as_chunks_mut().0);
         value
     }
 
-    /// Returns a copy of this record with an empty list of acknowledgements.
     pub(super) const fn without_acks(self) -> DeferredAcks<'static> {
         DeferredAcks { removed_rows: self.removed_rows, acks: &[] }
     }
@@ -68,7 +67,7 @@ impl<'a> DeferredAcks<'a> {
 }
 
 /// Sorts by insertion, because only the few new IDs are out of place.
-fn sort(listed: &mut [EncodedAck]) {
+fn sort_acks(listed: &mut [EncodedAck]) {
     for at in 1..listed.len() {
         let next = listed[at];
         if StreamId::from_bytes(&next) <= StreamId::from_bytes(&listed[at - 1]) {

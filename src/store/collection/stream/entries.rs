@@ -12,12 +12,12 @@ use sunstar_rdb::StreamId;
 
 use super::fields::{EntryFields, push_names, push_values};
 use super::group;
-use super::keys::{PACKABLE_ID_MS_END, PackedKey, id_of, is_packed};
+use super::keys::{PACKABLE_ID_MS_END, PackedKey, entry_id_of, is_packed};
 use super::names::{FieldNamesRef, NameResolver, PAGE_BYTES};
-use super::records::{self, PAGES};
+use super::records::{self, NAME_PAGES};
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
-use crate::collection::value::{Collection, Storage, metered};
+use crate::collection::value::{Collection, Storage, charge_visit};
 use crate::tree::{Item, SearchHint, Tree};
 
 const ID_BYTES: usize = 16;
@@ -52,7 +52,7 @@ pub struct StreamEntry<'a> {
 /// Looks up a stream's entries by ID, reusing the tree position and the shared field names between consecutive entries.
 pub struct EntryFinder<'a> {
     stream: &'a Collection<'a>,
-    hint: SearchHint<'a>,
+    search_hint: SearchHint<'a>,
     name_resolver: NameResolver<'a>,
 }
 
@@ -71,9 +71,11 @@ impl<'a> EntryFinder<'a> {
         let whole = id.to_bytes();
         self.stream.charge_lookup_cost(&whole);
         let tree = self.stream.tree().filter(|_| id.0 > 0)?;
-        let packed =
-            PackedKey::from_id(id).and_then(|it| tree.get_with_hint(&mut self.hint, it.key()));
-        packed.or_else(|| tree.get_with_hint(&mut self.hint, large::tree_key(Kind::Stream, &whole)))
+        let packed = PackedKey::from_id(id)
+            .and_then(|it| tree.get_with_hint(&mut self.search_hint, it.key()));
+        packed.or_else(|| {
+            tree.get_with_hint(&mut self.search_hint, large::tree_key(Kind::Stream, &whole))
+        })
     }
 }
 
@@ -109,7 +111,7 @@ impl Collection<'_> {
     pub fn entry_finder(&self) -> EntryFinder<'_> {
         EntryFinder {
             stream: self,
-            hint: SearchHint::default(),
+            search_hint: SearchHint::default(),
             name_resolver: NameResolver::new(self),
         }
     }
@@ -137,7 +139,7 @@ impl Collection<'_> {
 
     /// Returns the IDs of the entries in `ranks`, in descending order if `reverse` is set.
     pub fn ids_in(&self, ranks: Range<usize>, reverse: bool) -> impl Iterator<Item = StreamId> {
-        self.items_in(ranks, reverse).map(id_of)
+        self.items_in(ranks, reverse).map(entry_id_of)
     }
 
     /// Returns the size of a stream's elements with all entries unpacked, as for RDB. The work is not metered.
@@ -223,7 +225,7 @@ impl Collection<'_> {
         let behind_plain = short.and_then(|(short, items)| {
             let rank = items.rank(short.key());
             let below = rank.checked_sub(1).map(|it| items.at(it));
-            below.is_none_or(|it| is_packed(it.name) || id_of(it) < id).then_some(rank)
+            below.is_none_or(|it| is_packed(it.name) || entry_id_of(it) < id).then_some(rank)
         });
         match behind_plain {
             Some(rank) => {
@@ -272,7 +274,7 @@ impl Collection<'_> {
         let mut items = self.tree().map(|it| it.items(ranks));
         let next =
             move || if reverse { items.as_mut()?.next_back() } else { items.as_mut()?.next() };
-        std::iter::from_fn(next).inspect(|&item| _ = metered(item.into()))
+        std::iter::from_fn(next).inspect(|&item| _ = charge_visit(item.into()))
     }
 
     fn last_entry_is_packed(&self) -> bool {
@@ -304,7 +306,7 @@ fn decode_entry<'a>(names: &mut NameResolver<'a>, item: Item<'a>) -> StreamEntry
     } else {
         EntryFields::from_unpacked(item.value)
     };
-    StreamEntry { id: id_of(item), fields }
+    StreamEntry { id: entry_id_of(item), fields }
 }
 
 /// Returns whether this element name belongs to a stream entry, not to the header or a metadata record.
@@ -313,25 +315,23 @@ pub(crate) fn is_entry(name: &[u8]) -> bool {
 }
 
 /// Returns whether an untrusted item is a well-formed stream header, entry or metadata record.
-pub(crate) fn is_valid(item: Item<'_>) -> bool {
+pub(crate) fn is_valid_item(item: Item<'_>) -> bool {
     let Item { name, value, .. } = item;
-    match id_of(item) {
+    match entry_id_of(item) {
         id if is_packed(name) => {
             PackedKey::from_id(id).is_some_and(|it| it.key() == item.key()) && !value.is_empty()
         }
-        _ if name.starts_with(PAGES.prefix()) && value.len() > PAGE_BYTES => false,
+        _ if name.starts_with(NAME_PAGES.prefix()) && value.len() > PAGE_BYTES => false,
         _ if name.len() != ID_BYTES => records::is_record_name(name) && value.len() <= VALUE_MAX,
         StreamId::ZERO => matches!(value.len(), SHORT_HEADER_BYTES | LONG_HEADER_BYTES),
         _ => arguments_of(value).is_some_and(|texts| texts.len() % 2 == 0),
     }
 }
 
-/// Returns whether the element needs a cluster version that supports consumer groups.
 pub(crate) fn needs_consumer_groups(Element { name, value }: Element<'_>) -> bool {
     records::is_record_name(name) || !is_entry(name) && value.len() == LONG_HEADER_BYTES
 }
 
-/// Returns whether the element needs cluster version 6.
 pub(crate) fn needs_version_6(element: Element<'_>) -> bool {
     is_packed(element.name)
         || records::is_record_name(element.name) && group::needs_version_6(element)

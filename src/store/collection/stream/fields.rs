@@ -17,7 +17,7 @@ const LENGTH_BYTES: usize = 4;
 /// The names and values of an entry.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryFields<'a> {
-    /// A whole plain entry, or the values of a packed entry, whose last value has no length prefix.
+    /// The encoded fields of an unpacked stream entry, or only the values of a packed one (the last without a length).
     bytes: &'a [u8],
     /// For a packed entry, the field count and the encoded field names.
     names: Option<(usize, &'a [u8])>,
@@ -42,7 +42,7 @@ impl<'a> EntryFields<'a> {
     /// Creates the fields of a packed entry that stores its names inline, before its values.
     pub(super) fn with_inline_names(bytes: &'a [u8]) -> Self {
         let mut values = bytes;
-        (0..take_count(&mut values)).for_each(|_| _ = take_text(&mut values));
+        (0..take_count(&mut values)).for_each(|_| _ = take_string(&mut values));
         Self::from_packed(bytes, values)
     }
 
@@ -71,11 +71,10 @@ impl<'a> EntryFields<'a> {
                 return Some([take_argument(&mut bytes)?, take_argument(&mut bytes)?]);
             };
             *left = left.checked_sub(1)?;
-            Some([take_text(names), if *left == 0 { bytes } else { take_text(&mut bytes) }])
+            Some([take_string(names), if *left == 0 { bytes } else { take_string(&mut bytes) }])
         })
     }
 
-    /// Returns the fields in the unpacked encoding.
     pub(crate) fn to_unpacked(self) -> Cow<'a, [u8]> {
         if self.names.is_none() {
             return self.bytes.into();
@@ -90,24 +89,24 @@ impl<'a> EntryFields<'a> {
 /// Appends the count and the names of `texts`, which are names and values in turn.
 pub(super) fn push_names(out: &mut Vec<u8>, texts: &[&[u8]]) {
     push_varint(out, texts.len() as u64 / 2);
-    texts.iter().step_by(2).for_each(|name| push_text(out, name));
+    texts.iter().step_by(2).for_each(|name| push_string(out, name));
 }
 
 /// Appends the values in `texts`, which alternates names and values.
 pub(super) fn push_values(out: &mut Vec<u8>, texts: &[&[u8]]) {
     let Some((last, others)) = texts.split_last() else { return };
-    others.iter().skip(1).step_by(2).for_each(|value| push_text(out, value));
+    others.iter().skip(1).step_by(2).for_each(|value| push_string(out, value));
     meter::append_with_yields(out, last);
 }
 
-pub(super) fn push_text(out: &mut Vec<u8>, text: &[u8]) {
+pub(super) fn push_string(out: &mut Vec<u8>, text: &[u8]) {
     push_varint(out, text.len() as u64);
     meter::append_with_yields(out, text);
 }
 
 /// Reads a length-prefixed string, truncating it if `bytes` ends early.
 #[inline]
-pub(super) fn take_text<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
+pub(super) fn take_string<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
     let length = usize::try_from(take_varint(bytes)).unwrap_or(usize::MAX);
     bytes.split_off(..length.min(bytes.len())).unwrap_or_default()
 }

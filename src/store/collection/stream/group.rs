@@ -27,14 +27,13 @@ pub struct Group {
     pub(super) inserts: u64,
 }
 
-/// Which tables a group has for its pending entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
-    /// Tables by ID and by consumer, as created by cluster version 5.
+    /// Pending entries are indexed by ID and by consumer. Cluster version 5 creates this layout.
     Plain = 0,
-    /// Like `Plain`, plus a table by delivery time, built when that order is first needed.
+    /// Pending entries are indexed by ID, by consumer and by delivery time. The time index is built on first use.
     SortedByTime = 1,
-    /// Tables by ID and by consumer with age summaries, and deferred acknowledgements. From cluster version 6.
+    /// Like `Plain`, but tracks each block's oldest delivery and defers acknowledgements. From cluster version 6.
     TimeSearchable = 2,
 }
 
@@ -93,12 +92,12 @@ impl Collection<'_> {
             self.mark_untrimmable(&[], StreamId::MAX);
         }
         // This permanent record ensures that the stream's last element has the highest group number in use.
-        group.section(Tag::Counts).put_numbers(self, &ConsumerId::UNOWNED.key(), &[0]);
+        group.section(Tag::PendingCounts).put_numbers(self, &ConsumerId::UNOWNED.key(), &[0]);
         self.put_group(name, &group);
         group
     }
 
-    /// Stores a group that has changed.
+    /// Writes a modified consumer group's record back to the stream.
     pub fn put_group(&mut self, name: &[u8], group: &Group) {
         let Group { number, last_consumer_id, delivery_serial, inserts, .. } = *group;
         let ([ms, sequence], read) = (group.last_id.parts(), encode_optional(group.entries_read));
@@ -118,7 +117,7 @@ impl Collection<'_> {
 }
 
 impl Group {
-    /// Bytes in the name of a group or a consumer, at most.
+    /// The maximum length of a consumer group's or consumer's name, in bytes.
     pub const NAME_MAX: usize = sunstar_rdb::ConsumerGroup::NAME_MAX;
 
     /// Returns the group's consumer called `name`.
@@ -159,7 +158,7 @@ impl Group {
         consumer
     }
 
-    /// Stores a consumer that has changed.
+    /// Writes a modified consumer's record back to the stream.
     pub fn put_consumer(&self, stream: &mut Collection<'_>, name: &[u8], consumer: &Consumer) {
         let numbers = [consumer.id.0, consumer.seen_ms, encode_optional(consumer.active_ms)];
         self.section(Tag::NameDirectory).put_numbers(stream, name, &numbers);
@@ -171,7 +170,7 @@ impl Group {
         self.flush_acks(stream);
         self.section(Tag::NameDirectory).remove(stream, name);
         self.section(Tag::ConsumerNames).remove(stream, &id.key());
-        self.section(Tag::Counts).remove(stream, &id.key());
+        self.section(Tag::PendingCounts).remove(stream, &id.key());
     }
 
     /// Returns whether the group's pending entries can be searched by delivery time.
@@ -207,7 +206,6 @@ fn encode_optional(number: Option<u64>) -> u64 {
     number.map_or(0, |it| it.wrapping_add(1))
 }
 
-/// Returns whether a stream metadata record needs cluster version 6.
 pub(super) fn needs_version_6(record: Element<'_>) -> bool {
     match (group_of(record), record.name[TYPE_OFFSET]) {
         (0, 0) => Group::decode(record.value).has_time_index(),

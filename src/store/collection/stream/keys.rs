@@ -15,11 +15,9 @@ const SHORT_NAME_TAG: u8 = 0xF0;
 /// Entries from this millisecond on are never packed, because their full IDs sort after packed names.
 pub(super) const PACKABLE_ID_MS_END: u64 = (SHORT_NAME_TAG as u64) << 56;
 
-/// The key of a packed entry.
 pub(super) struct PackedKey {
     ms: u64,
     bytes: [u8; 9],
-    /// Where the name begins in `bytes`.
     name_offset: usize,
 }
 
@@ -45,7 +43,7 @@ impl PackedKey {
     }
 }
 
-/// Whether an element of a stream is named like a packed entry.
+/// Returns whether a stream element's `name` has the short format that packed entries use.
 #[inline]
 pub(crate) const fn is_packed(name: &[u8]) -> bool {
     matches!(name, [first, ..] if *first >= SHORT_NAME_TAG && name.len() <= 9)
@@ -53,7 +51,7 @@ pub(crate) const fn is_packed(name: &[u8]) -> bool {
 
 /// Decodes a stream entry's ID from its tree key.
 #[inline]
-pub(super) fn id_of(Item { order, name, .. }: Item<'_>) -> StreamId {
+pub(super) fn entry_id_of(Item { order, name, .. }: Item<'_>) -> StreamId {
     if !is_packed(name) {
         return StreamId::from_bytes(name);
     }

@@ -11,7 +11,7 @@ use crate::collection::value::Collection;
 
 /// A snapshot of the stream counters from which a consumer group's lag is computed.
 #[derive(Clone, Copy, Debug)]
-pub struct Counters {
+pub struct LagCounters {
     /// The stream's header.
     pub header: Header,
     /// The ID of the stream's first entry, or zero if it has none.
@@ -22,15 +22,15 @@ pub struct Counters {
 
 impl Collection<'_> {
     /// Returns the stream counters from which a consumer group's lag is computed.
-    pub fn counters(&self) -> Counters {
+    pub fn lag_counters(&self) -> LagCounters {
         let ranks = self.entry_ranks();
         let length = ranks.len() as u64;
         let first_id = self.ids_in(ranks, false).next().unwrap_or(StreamId::ZERO);
-        Counters { header: self.header(), first_id, length }
+        LagCounters { header: self.header(), first_id, length }
     }
 }
 
-impl Counters {
+impl LagCounters {
     /// How many entries were ever added.
     pub const fn entries_added(&self) -> u64 {
         self.header.removed.saturating_add(self.length)

@@ -23,11 +23,11 @@ mod rows;
 mod summaries;
 
 pub use self::entries::{EntryFinder, Header, StreamEntry};
-pub(super) use self::entries::{is_entry, is_valid, needs_consumer_groups, needs_version_6};
+pub(super) use self::entries::{is_entry, is_valid_item, needs_consumer_groups, needs_version_6};
 pub use self::fields::EntryFields;
 pub use self::group::{Consumer, ConsumerId, Group};
 pub(super) use self::keys::is_packed;
-pub use self::lag::Counters;
+pub use self::lag::LagCounters;
 pub use self::pending::{Delivery, Update};
 
 #[cfg(test)]

@@ -6,8 +6,8 @@
 
 use std::ops::Range;
 
-use super::fields::{EntryFields, push_text, take_text};
-use super::records::{PAGES, push_varint, take_varint};
+use super::fields::{EntryFields, push_string, take_string};
+use super::records::{NAME_PAGES, push_varint, take_varint};
 use crate::collection::value::Collection;
 
 /// The maximum size of a field-name page. It is part of the format, and bounds how far a packed entry can expand.
@@ -22,7 +22,6 @@ const NAME_SET_OVERHEAD_MAX: usize = 12;
 /// The record key of the newest page of shared field names. Older pages are keyed by their number.
 const NEWEST_PAGE_KEY: &[u8] = &[];
 
-/// The location of a packed entry's field names.
 #[derive(Clone, Copy)]
 pub(super) struct FieldNamesRef {
     pub(super) page: u64,
@@ -61,16 +60,16 @@ impl<'a> NameResolver<'a> {
         }
         let bytes = match self.cached_page {
             Some((number, bytes)) if number == page => bytes,
-            _ => self.cached_page.insert((page, self.stream.page(page))).1,
+            _ => self.cached_page.insert((page, self.stream.field_name_page(page))).1,
         };
-        EntryFields::from_packed(take_text(&mut bytes.get(offset..).unwrap_or_default()), packed)
+        EntryFields::from_packed(take_string(&mut bytes.get(offset..).unwrap_or_default()), packed)
     }
 }
 
 impl Collection<'_> {
     /// Finds or adds `names` in the newest page. Returns their location, and whether a new page had to be started.
     pub(super) fn intern_names(&mut self, names: &[u8]) -> (FieldNamesRef, bool) {
-        let newest = PAGES.peek(self, NEWEST_PAGE_KEY).unwrap_or_default();
+        let newest = NAME_PAGES.peek(self, NEWEST_PAGE_KEY).unwrap_or_default();
         let (mut rest, mut sets) = (newest, 0);
         let number = take_varint(&mut rest);
         if names.len() > PAGE_BYTES - NAME_SET_OVERHEAD_MAX {
@@ -78,7 +77,7 @@ impl Collection<'_> {
         }
         while !rest.is_empty() {
             let offset = newest.len() - rest.len();
-            if take_text(&mut rest) == names {
+            if take_string(&mut rest) == names {
                 return (FieldNamesRef { page: number, offset }, false);
             }
             sets += 1;
@@ -88,7 +87,7 @@ impl Collection<'_> {
         let is_full = sets >= NAME_SETS_PER_PAGE
             || bytes.len() + names.len() > PAGE_BYTES - NAME_SET_OVERHEAD_MAX;
         if is_full {
-            PAGES.put(self, &number.to_be_bytes(), &bytes);
+            NAME_PAGES.put(self, &number.to_be_bytes(), &bytes);
             bytes.clear();
         }
         let page = number.wrapping_add(is_full.into());
@@ -96,28 +95,28 @@ impl Collection<'_> {
             push_varint(&mut bytes, page);
         }
         let offset = bytes.len();
-        push_text(&mut bytes, names);
-        PAGES.put(self, NEWEST_PAGE_KEY, &bytes);
+        push_string(&mut bytes, names);
+        NAME_PAGES.put(self, NEWEST_PAGE_KEY, &bytes);
         (FieldNamesRef { page, offset }, is_full)
     }
 
     /// Returns the number of the field-name page that new stream entries use.
     pub(super) fn newest_page(&self) -> u64 {
-        take_varint(&mut PAGES.peek(self, NEWEST_PAGE_KEY).unwrap_or_default())
+        take_varint(&mut NAME_PAGES.peek(self, NEWEST_PAGE_KEY).unwrap_or_default())
     }
 
     /// Removes field-name pages that no stream entry uses, except the newest page.
     pub(super) fn remove_pages(&mut self, numbers: Range<u64>) {
         if !numbers.is_empty() {
             let [first, end] =
-                [numbers.start, numbers.end].map(|it| PAGES.rank(self, &it.to_be_bytes()));
+                [numbers.start, numbers.end].map(|it| NAME_PAGES.rank(self, &it.to_be_bytes()));
             self.remove_range(first..end);
         }
     }
 
-    fn page(&self, number: u64) -> &[u8] {
+    fn field_name_page(&self, number: u64) -> &[u8] {
         let newest =
-            PAGES.peek(self, NEWEST_PAGE_KEY).filter(|it| take_varint(&mut &**it) == number);
-        newest.or_else(|| PAGES.peek(self, &number.to_be_bytes())).unwrap_or_default()
+            NAME_PAGES.peek(self, NEWEST_PAGE_KEY).filter(|it| take_varint(&mut &**it) == number);
+        newest.or_else(|| NAME_PAGES.peek(self, &number.to_be_bytes())).unwrap_or_default()
     }
 }

@@ -9,12 +9,12 @@ use sunstar_rdb::StreamId;
 use super::acknowledged::{DEFERRED_ACKS_MAX, DeferredAcks};
 use super::group::{ConsumerId, Group, Layout};
 use super::records::{Tag, varints};
-use super::rows::{AgeSummary, DeliveryAge, Table};
+use super::rows::{AgeSummary, DeliveryAge, RowTable};
 use super::summaries::SummaryTable;
 use crate::collection::value::Collection;
 
 /// The number of index changes that are sorted and applied together.
-const BATCH_SIZE: usize = 4_096;
+const INDEX_BATCH_SIZE: usize = 4_096;
 
 /// The most IDs in one `XACK` for which row removal is deferred. Larger batches are efficient enough to remove at once.
 const DEFERRED_IDS_PER_ACK_MAX: usize = DEFERRED_ACKS_MAX / 4;
@@ -48,14 +48,14 @@ pub enum Update {
 type PendingRow = [u64; 6];
 
 /// The rows to insert into (`true`) or remove from (`false`) an index, in order.
-type Changes<const N: usize> = Vec<([u64; N], bool)>;
+type RowChanges<const N: usize> = Vec<([u64; N], bool)>;
 
 /// A callback that chooses the update for an entry ID, given its current delivery.
 type UpdateFn<'a> = &'a mut dyn FnMut(&Collection<'_>, StreamId, Option<Delivery>) -> Update;
 
 /// Queries on pending entries.
 impl Group {
-    /// The delivery of an entry, if it is pending.
+    /// Returns the last delivery of a stream entry, if the entry is pending in this consumer group.
     pub fn delivery(&self, stream: &Collection<'_>, id: StreamId) -> Option<Delivery> {
         self.pending_from_id(stream, id).next().filter(|it| it.0 == id).map(|it| it.1)
     }
@@ -84,12 +84,16 @@ impl Group {
             (Some(owner), None) => {
                 Box::new(self.pending_ids(stream, owner, first).filter_map(with_delivery))
             }
-            (None, Some(time_ms)) => Box::new(
-                self.deliveries_in(stream, self.id_table().older(stream, [ms, sequence], time_ms)),
-            ),
+            (None, Some(time_ms)) => Box::new(self.deliveries_in(
+                stream,
+                self.id_table().idle_since(stream, [ms, sequence], time_ms),
+            )),
             (Some(owner), Some(time_ms)) => {
-                let rows =
-                    self.timed_consumer_table().older(stream, [owner.0, ms, sequence], time_ms);
+                let rows = self.timed_consumer_table().idle_since(
+                    stream,
+                    [owner.0, ms, sequence],
+                    time_ms,
+                );
                 let its = rows.take_while(move |row| row[0] == owner.0);
                 Box::new(its.map(|row| StreamId::new(row[1], row[2])).filter_map(with_delivery))
             }
@@ -100,7 +104,7 @@ impl Group {
     pub fn last_pending(&self, stream: &Collection<'_>) -> Option<StreamId> {
         let acknowledged = self.deferred_acks(stream);
         self.id_table()
-            .last(stream, |row| !acknowledged.contains(row_id(row)))
+            .last_matching(stream, |row| !acknowledged.contains(row_id(row)))
             .map(|row| row_id(&row))
     }
 
@@ -119,7 +123,7 @@ impl Group {
         ids.filter(move |&id| !acknowledged.contains(id))
     }
 
-    /// The consumers that have pending entries, by number, and how many each has.
+    /// Returns the ID and pending entry count of each consumer that has pending entries, in ID order.
     pub fn owners<'a>(
         self,
         stream: &'a Collection<'a>,
@@ -132,7 +136,7 @@ impl Group {
         owners.map(move |it| (it, self.owned_count(stream, it))).filter(|it| it.1 > 0)
     }
 
-    /// Whether [`Self::oldest`] works without [`Self::sort_by_time`].
+    /// Returns whether [`Self::pending_by_age`] can be called without first calling [`Self::sort_by_time`].
     pub const fn is_sorted_by_time(&self) -> bool {
         !matches!(self.layout, Layout::Plain)
     }
@@ -169,7 +173,7 @@ impl Group {
             let rows = self.inserts.wrapping_sub(acknowledged.removed_rows);
             return rows.saturating_sub(acknowledged.count() as u64);
         }
-        let counts = self.section(Tag::Counts).records_from(stream, &[]);
+        let counts = self.section(Tag::PendingCounts).records_from(stream, &[]);
         counts.map(|it| decode_count(it.value)).fold(0, u64::saturating_add)
     }
 
@@ -205,7 +209,7 @@ impl Group {
     }
 
     fn owned_rows(&self, stream: &Collection<'_>, owner: ConsumerId) -> u64 {
-        self.section(Tag::Counts).get(stream, &owner.key()).map_or(0, decode_count)
+        self.section(Tag::PendingCounts).get(stream, &owner.key()).map_or(0, decode_count)
     }
 
     fn deferred_acks<'a>(&self, stream: &'a Collection<'_>) -> DeferredAcks<'a> {
@@ -215,21 +219,24 @@ impl Group {
         DeferredAcks::decode(self.section(Tag::Acknowledged).get(stream, &[]).unwrap_or_default())
     }
 
-    fn id_table(&self) -> Table<2, 6> {
+    fn id_table(&self) -> RowTable<2, 6> {
         let ages = AgeSummary { section: self.section(Tag::ByIdSummary), row_age: delivery_age };
-        Table { section: self.section(Tag::ById), ages: self.has_time_index().then_some(ages) }
+        RowTable {
+            section: self.section(Tag::ById),
+            age_summary: self.has_time_index().then_some(ages),
+        }
     }
 
-    const fn consumer_table(&self) -> Table<3, 3> {
-        Table::without_summary(self.section(Tag::ByConsumer))
+    const fn consumer_table(&self) -> RowTable<3, 3> {
+        RowTable::without_summary(self.section(Tag::ByConsumer))
     }
 
-    fn timed_consumer_table(&self) -> Table<3, 5> {
+    fn timed_consumer_table(&self) -> RowTable<3, 5> {
         SummaryTable::with_age_columns(self.section(Tag::ByConsumerWithTime))
     }
 
-    const fn time_table(&self) -> Table<4, 4> {
-        Table::without_summary(self.section(Tag::ByTime))
+    const fn time_table(&self) -> RowTable<4, 4> {
+        RowTable::without_summary(self.section(Tag::ByTime))
     }
 }
 
@@ -298,8 +305,8 @@ impl Group {
         self.layout = Layout::SortedByTime;
         let mut next = Some(StreamId::ZERO);
         while let Some(first) = next {
-            let rows = self.id_table().rows_from(stream, first.parts()).take(BATCH_SIZE);
-            let mut timed: Changes<4> = rows.map(|row| (time_row(row), true)).collect();
+            let rows = self.id_table().rows_from(stream, first.parts()).take(INDEX_BATCH_SIZE);
+            let mut timed: RowChanges<4> = rows.map(|row| (time_row(row), true)).collect();
             next = timed
                 .last()
                 .and_then(|&([.., ms, sequence], _)| StreamId::new(ms, sequence).next());
@@ -329,7 +336,7 @@ impl Group {
 
     /// Applies the updates from `decide` to all pending tables. No ID may have a deferred acknowledgement.
     fn change_rows(&mut self, stream: &mut Collection<'_>, ids: &[StreamId], decide: UpdateFn<'_>) {
-        for batch in ids.chunks(BATCH_SIZE) {
+        for batch in ids.chunks(INDEX_BATCH_SIZE) {
             let (mut cursor, mut removed) = (self.id_table().cursor(), Vec::new());
             let (mut owned, mut dated, mut timed) = (Vec::new(), Vec::new(), Vec::new());
             for &id in batch {
@@ -343,12 +350,12 @@ impl Group {
                 removed.extend(new.is_none().then_some(id));
                 if self.has_time_index() {
                     self.inserts = self.inserts.wrapping_add(old.is_none().into());
-                    push(&mut dated, [old, new].map(|row| row.map(timed_consumer_row)));
+                    push_row_change(&mut dated, [old, new].map(|row| row.map(timed_consumer_row)));
                 } else {
-                    push(&mut owned, [old, new].map(|row| row.map(consumer_row)));
+                    push_row_change(&mut owned, [old, new].map(|row| row.map(consumer_row)));
                 }
                 if self.layout == Layout::SortedByTime {
-                    push(&mut timed, [old, new].map(|row| row.map(time_row)));
+                    push_row_change(&mut timed, [old, new].map(|row| row.map(time_row)));
                 }
             }
             cursor.close(stream);
@@ -384,17 +391,17 @@ impl Group {
     }
 
     /// Updates the consumers' pending counts from `by_consumer`, which must be sorted.
-    fn recount<const N: usize>(&self, stream: &mut Collection<'_>, by_consumer: &Changes<N>) {
+    fn recount<const N: usize>(&self, stream: &mut Collection<'_>, by_consumer: &RowChanges<N>) {
         for changes in by_consumer.chunk_by(|one, other| one.0[0] == other.0[0]) {
             let owner = ConsumerId(changes[0].0[0]);
             let gain = changes.iter().map(|&(_, is_added)| if is_added { 1 } else { -1 }).sum();
             let count = self.owned_rows(stream, owner).saturating_add_signed(gain);
-            self.section(Tag::Counts).put_numbers(stream, &owner.key(), &[count]);
+            self.section(Tag::PendingCounts).put_numbers(stream, &owner.key(), &[count]);
         }
     }
 }
 
-fn push<const N: usize>(changes: &mut Changes<N>, [old, new]: [Option<[u64; N]>; 2]) {
+fn push_row_change<const N: usize>(changes: &mut RowChanges<N>, [old, new]: [Option<[u64; N]>; 2]) {
     if old != new {
         changes.extend(old.map(|row| (row, false)));
         changes.extend(new.map(|row| (row, true)));
@@ -404,8 +411,8 @@ fn push<const N: usize>(changes: &mut Changes<N>, [old, new]: [Option<[u64; N]>;
 /// Applies `changes` to `index` in key order. The sort is stable, so the last change of a row wins.
 fn apply_changes<const K: usize, const N: usize>(
     stream: &mut Collection<'_>,
-    index: Table<K, N>,
-    changes: &mut Changes<N>,
+    index: RowTable<K, N>,
+    changes: &mut RowChanges<N>,
 ) {
     let key_of = |row: [u64; N]| std::array::from_fn::<_, K, _>(|at| row[at]);
     meter::charge(2 * changes.len() as u64);

@@ -10,10 +10,10 @@
 use sunstar_rdb::StreamId;
 
 use super::records::{GROUPS, TRIM_CANDIDATES, TRIM_FRONTIER};
-use super::rows::Table;
+use super::rows::RowTable;
 use crate::collection::value::Collection;
 
-const TABLE: Table<2, 2> = Table::without_summary(TRIM_CANDIDATES);
+const CANDIDATE_TABLE: RowTable<2, 2> = RowTable::without_summary(TRIM_CANDIDATES);
 
 /// The trim candidate list may use this many blocks, plus one per two other records. Beyond that, a full scan costs
 /// little more than its result.
@@ -29,11 +29,13 @@ impl Collection<'_> {
     /// Returns, in order, the IDs below the trim frontier that have stopped being pending in some group.
     pub fn trim_candidates(&self) -> impl Iterator<Item = StreamId> {
         let frontier = self.trim_frontier();
-        let ids = TABLE.rows_from(self, [0; 2]).map(|[ms, sequence]| StreamId::new(ms, sequence));
+        let ids = CANDIDATE_TABLE
+            .rows_from(self, [0; 2])
+            .map(|[ms, sequence]| StreamId::new(ms, sequence));
         ids.take_while(move |&id| id < frontier)
     }
 
-    /// Records that the candidates `ids`, and all entries from the frontier to `end`, are still needed or removed.
+    /// Records that `XTRIM ACKED` can skip `ids` and the entries it scanned up to `end`: all are needed or removed.
     pub fn mark_untrimmable(&mut self, ids: &[StreamId], end: StreamId) {
         self.set_trim_candidates(ids, false);
         if end > self.trim_frontier() {
@@ -76,7 +78,7 @@ impl Collection<'_> {
     }
 
     fn set_trim_candidates(&mut self, ids: &[StreamId], is_loose: bool) {
-        let mut cursor = TABLE.cursor();
+        let mut cursor = CANDIDATE_TABLE.cursor();
         for id in ids {
             cursor.seek(self, id.parts());
             cursor.set(self, is_loose.then_some(id.parts()));

@@ -13,7 +13,7 @@ impl Collection<'_> {
     pub(crate) fn stream_state(&self) -> StreamState {
         let Header { max_deleted_id: deleted, removed, .. } = self.header();
         let groups = self.groups().map(|(name, group)| self.export_group(name, &group)).collect();
-        StreamState { max_deleted: deleted, removed_count: removed, groups }
+        StreamState { max_deleted_id: deleted, removed_count: removed, groups }
     }
 
     fn export_group(&self, name: &[u8], group: &Group) -> ConsumerGroup {
@@ -25,8 +25,8 @@ impl Collection<'_> {
         let entry = |(id, Delivery { owner, time_ms, count })| PendingEntry {
             id,
             owner: positions.get(&owner).copied(),
-            time_ms,
-            count,
+            delivered_ms: time_ms,
+            deliveries: count,
         };
         ConsumerGroup {
             name: name.to_vec(),
@@ -46,7 +46,7 @@ impl Collection<'_> {
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
         self.set_header(Header {
-            max_deleted_id: state.max_deleted,
+            max_deleted_id: state.max_deleted_id,
             removed: state.removed_count,
             ..self.header()
         });
@@ -66,15 +66,16 @@ impl Collection<'_> {
         }
         let ids: Vec<_> =
             source.pending.iter().map(|it| it.id).inspect(|_| sunstar_meter::tick(1)).collect();
-        let mut deliveries =
-            source.pending.iter().map(|&PendingEntry { owner, time_ms, count, .. }| Delivery {
+        let mut deliveries = source.pending.iter().map(
+            |&PendingEntry { owner, delivered_ms: time_ms, deliveries: count, .. }| Delivery {
                 owner: owner.map_or(ConsumerId::UNOWNED, |at| owners[at]),
                 time_ms,
                 count,
-            });
+            },
+        );
         group
             .update(self, &ids, &mut |_, _, _| deliveries.next().map_or(Update::Keep, Update::Set));
-        // Set the released entries again, to restore their release order.
+        // Re-add the unowned pending entries, to restore the order in which `XNACK` released them.
         group.update(self, &source.unowned_pending, &mut |_, _, old| {
             old.map_or(Update::Keep, Update::Set)
         });

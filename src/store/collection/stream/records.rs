@@ -9,7 +9,7 @@ use sunstar_rdb::StreamId;
 
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
-use crate::collection::value::{Collection, metered};
+use crate::collection::value::{Collection, charge_visit};
 
 /// Offsets in a record's name: the maximum ID (so that records sort last), the group number, then the record type.
 const GROUP_OFFSET: usize = 16;
@@ -19,8 +19,8 @@ const PREFIX_BYTES: usize = TYPE_OFFSET + 1;
 /// The section that lists consumer groups by name. It uses group number 0, which no group has.
 pub(super) const GROUPS: RecordSection = RecordSection::new(0, Tag::NameDirectory);
 
-/// The other stream-wide sections: shared field names, and the state of `XTRIM ACKED`.
-pub(super) const PAGES: RecordSection = RecordSection::with_raw_type(0, 1);
+/// The stream-wide record sections for shared field names and for the state of `XTRIM ACKED`.
+pub(super) const NAME_PAGES: RecordSection = RecordSection::with_raw_type(0, 1);
 pub(super) const TRIM_FRONTIER: RecordSection = RecordSection::with_raw_type(0, 2);
 pub(super) const TRIM_CANDIDATES: RecordSection = RecordSection::with_raw_type(0, 3);
 
@@ -31,8 +31,7 @@ pub(super) enum Tag {
     NameDirectory = 0,
     /// Consumer names by consumer ID.
     ConsumerNames = 1,
-    /// The number of pending entries of each consumer.
-    Counts = 2,
+    PendingCounts = 2,
     /// Pending entries by ID, by consumer and by the time of their delivery.
     ById = 3,
     ByConsumer = 4,
@@ -41,7 +40,7 @@ pub(super) enum Tag {
     Acknowledged = 6,
     /// Pending entries by consumer, with delivery times. Its summary levels use the following odd numbers.
     ByConsumerWithTime = 7,
-    /// The first summary level of the table by ID. Higher levels use the following even numbers.
+    /// The first level of the age summary of pending entries by ID. Higher levels use the following even numbers.
     ByIdSummary = 8,
     /// The highest type number that a summary level may use.
     Last = 254,
@@ -103,7 +102,6 @@ impl RecordSection {
         self.with_record_name(key, |name| stream.remove(name));
     }
 
-    /// Returns the ranks of all records in the section.
     pub(super) fn ranks(self, stream: &Collection<'_>) -> Range<usize> {
         let mut next = self;
         next.0[TYPE_OFFSET] += 1;
@@ -122,7 +120,7 @@ impl RecordSection {
             stream.charge_lookup_cost(&[]);
             stream.tree().map(|tree| tree.items_from((u64::MAX, name)))
         });
-        let later = std::iter::from_fn(move || Some(metered(items.as_mut()?.next()?.into())));
+        let later = std::iter::from_fn(move || Some(charge_visit(items.as_mut()?.next()?.into())));
         later.map_while(move |it| Some(Element { name: it.name.strip_prefix(&self.0)?, ..it }))
     }
 
@@ -147,7 +145,7 @@ pub(super) fn is_record_name(name: &[u8]) -> bool {
     (PREFIX_BYTES..=VALUE_MAX).contains(&name.len()) && StreamId::from_bytes(name) == StreamId::MAX
 }
 
-/// The number of the group that an element belongs to; 0 if there is none.
+/// Returns the number of the consumer group that a stream element belongs to, or 0 if there is none.
 pub(super) fn group_of(element: Element<'_>) -> u64 {
     let number = element.name.get(GROUP_OFFSET..).and_then(<[u8]>::first_chunk);
     number.map_or(0, |number| u64::from_be_bytes(*number))

@@ -19,21 +19,21 @@ use sunstar_meter as meter;
 use super::records::{RecordSection, push_varint, take_varint};
 use crate::collection::value::Collection;
 
-/// A block is split when it exceeds this many bytes per column, which is more than a base and one row can take.
+/// The size per column, in bytes, above which a block is split. The base row plus one row always fit.
 const BLOCK_BYTES_PER_COLUMN: usize = 48;
 
 /// The metered cost, in instructions, of decoding or encoding a row.
 const ROW_CPU_COST: u64 = 4;
 
-/// The value of every key column of the last (*open*) block, which takes all rows beyond the other blocks.
+/// The key column value of a table's last (*open*) block. It is the maximum, so that block takes all later rows.
 pub(super) const MAX_KEY: u64 = u64::MAX;
 
 /// Rows of `N` numbers, of which the first `K` are a unique key.
 #[derive(Clone, Copy)]
-pub(super) struct Table<const K: usize, const N: usize> {
+pub(super) struct RowTable<const K: usize, const N: usize> {
     pub(super) section: RecordSection,
     /// The summary that records each block's oldest row, if the table has one.
-    pub(super) ages: Option<AgeSummary<N>>,
+    pub(super) age_summary: Option<AgeSummary<N>>,
 }
 
 /// The time and serial number of a delivery. Lower values are older.
@@ -48,18 +48,18 @@ pub(super) struct AgeSummary<const N: usize> {
 
 /// A cursor for updating rows. While the keys ascend, each block is read and written only once.
 pub(super) struct Cursor<const K: usize, const N: usize> {
-    table: Table<K, N>,
-    block: Option<Block<K, N>>,
+    table: RowTable<K, N>,
+    block: Option<RowBlock<K, N>>,
 }
 
 /// A working copy of a block of rows, with the cursor's position in it.
-struct Block<const K: usize, const N: usize> {
-    bound: [u64; K],
+struct RowBlock<const K: usize, const N: usize> {
+    upper: [u64; K],
     base_row: [u64; N],
-    /// The encoded base and rows. Empty if the block has no rows.
+    /// The block's encoded base row, followed by its rows as deltas from the base. Empty if there are no rows.
     bytes: Vec<u8>,
     /// The offset of the first row in `bytes`.
-    start: usize,
+    offset: usize,
     /// The last key sought (at most `bound`), and its row's byte range, which is empty if the row is absent.
     seek_key: [u64; K],
     row_range: Range<usize>,
@@ -68,12 +68,11 @@ struct Block<const K: usize, const N: usize> {
     age_stale: bool,
 }
 
-impl<const K: usize, const N: usize> Table<K, N> {
+impl<const K: usize, const N: usize> RowTable<K, N> {
     pub(super) const fn without_summary(section: RecordSection) -> Self {
-        Self { section, ages: None }
+        Self { section, age_summary: None }
     }
 
-    /// Iterates over the table's rows, starting at `key`.
     pub(super) fn rows_from<'a>(
         self,
         stream: &'a Collection<'a>,
@@ -83,8 +82,7 @@ impl<const K: usize, const N: usize> Table<K, N> {
         blocks.flat_map(|block| rows_in::<N>(block.value)).filter(move |row| row[..K] >= key[..])
     }
 
-    /// Returns the last row for which `is_wanted` is true.
-    pub(super) fn last(
+    pub(super) fn last_matching(
         self,
         stream: &Collection<'_>,
         is_wanted: impl Fn(&[u64; N]) -> bool,
@@ -93,7 +91,7 @@ impl<const K: usize, const N: usize> Table<K, N> {
         blocks.find_map(|block| rows_in(block.value).filter(&is_wanted).last())
     }
 
-    /// The rows of the block that has this key.
+    /// Returns the rows of the block stored under the key `bound`.
     pub(super) fn block_rows<'a>(
         self,
         stream: &'a Collection<'a>,
@@ -107,19 +105,19 @@ impl<const K: usize, const N: usize> Table<K, N> {
         Cursor { table: self, block: None }
     }
 
-    fn load_block(self, stream: &Collection<'_>, key: [u64; K]) -> Block<K, N> {
+    fn load_block(self, stream: &Collection<'_>, key: [u64; K]) -> RowBlock<K, N> {
         let found =
             self.section.records_from(stream, key.map(u64::to_be_bytes).as_flattened()).next();
         let (name, value) = found.map(|it| (it.name, it.value)).unwrap_or_default();
         let word =
             |at: usize| name.as_chunks().0.get(at).map_or(MAX_KEY, |it| u64::from_be_bytes(*it));
-        let (bound, mut rows) = (std::array::from_fn(word), value);
+        let (upper, mut rows) = (std::array::from_fn(word), value);
         let base_row = std::array::from_fn(|_| take_varint(&mut rows));
-        let (start, mut bytes) =
+        let (offset, mut bytes) =
             (value.len() - rows.len(), Vec::with_capacity(2 * N * BLOCK_BYTES_PER_COLUMN));
         bytes.extend_from_slice(value);
-        let (row_range, is_changed, age_stale) = (start..start, false, false);
-        Block { bound, base_row, bytes, start, seek_key: key, row_range, is_changed, age_stale }
+        let (row_range, is_changed, age_stale) = (offset..offset, false, false);
+        RowBlock { upper, base_row, bytes, offset, seek_key: key, row_range, is_changed, age_stale }
     }
 
     fn store_block(self, stream: &mut Collection<'_>, bound: [u64; K], bytes: &[u8]) {
@@ -132,7 +130,7 @@ impl<const K: usize, const N: usize> Table<K, N> {
     }
 
     /// Splits a full block. An appended row starts a new block, so that queue workloads produce full blocks.
-    fn split_block(self, stream: &mut Collection<'_>, block: &Block<K, N>) {
+    fn split_block(self, stream: &mut Collection<'_>, block: &RowBlock<K, N>) {
         let rows: Vec<[u64; N]> = rows_in(&block.bytes).collect();
         let is_at_end = block.row_range.end == block.bytes.len();
         let (left, right) =
@@ -142,15 +140,15 @@ impl<const K: usize, const N: usize> Table<K, N> {
             self.store_block(stream, bound, &encode_block(left));
             self.update_summary(stream, bound, left.iter().copied());
         }
-        self.store_block(stream, block.bound, &encode_block(right));
-        self.update_summary(stream, block.bound, right.iter().copied());
+        self.store_block(stream, block.upper, &encode_block(right));
+        self.update_summary(stream, block.upper, right.iter().copied());
     }
 }
 
 impl<const K: usize, const N: usize> Cursor<K, N> {
     /// Moves the cursor to `key`, and returns its row if it exists.
     pub(super) fn seek(&mut self, stream: &mut Collection<'_>, key: [u64; K]) -> Option<[u64; N]> {
-        if self.block.as_ref().is_some_and(|it| key < it.seek_key || key > it.bound) {
+        if self.block.as_ref().is_some_and(|it| key < it.seek_key || key > it.upper) {
             self.close(stream);
         }
         self.block.get_or_insert_with(|| self.table.load_block(stream, key)).seek(key)
@@ -159,16 +157,17 @@ impl<const K: usize, const N: usize> Cursor<K, N> {
     /// Sets or removes the row of the key that was just sought.
     pub(super) fn set(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
         let (table, block) = (self.table, self.block.as_mut().expect("a key was sought"));
-        if table.ages.is_some() && !block.age_stale && block.bound != [MAX_KEY; K] {
+        if table.age_summary.is_some() && !block.age_stale && block.upper != [MAX_KEY; K] {
             // Most new rows are the youngest in their block, so one comparison usually avoids a summary update.
             let first =
-                take_row(&mut &block.bytes[block.start..]).filter(|_| block.row_range.is_empty());
+                take_row(&mut &block.bytes[block.offset..]).filter(|_| block.row_range.is_empty());
             let ages = first.map(|it| decode_row(it, &block.base_row)).zip(row);
-            block.age_stale = ages.is_none_or(|(first, new)| table.age(&new) < table.age(&first));
+            block.age_stale =
+                ages.is_none_or(|(first, new)| table.row_age(&new) < table.row_age(&first));
         }
         block.set(row);
         let is_full =
-            |it: &mut Block<K, N>| row.is_some() && it.bytes.len() > N * BLOCK_BYTES_PER_COLUMN;
+            |it: &mut RowBlock<K, N>| row.is_some() && it.bytes.len() > N * BLOCK_BYTES_PER_COLUMN;
         if let Some(full) = self.block.take_if(is_full) {
             self.table.split_block(stream, &full);
         }
@@ -177,15 +176,15 @@ impl<const K: usize, const N: usize> Cursor<K, N> {
     /// Writes the current block back. Changes may be missing from the stream until this is called.
     pub(super) fn close(&mut self, stream: &mut Collection<'_>) {
         if let Some(block) = self.block.take().filter(|it| it.is_changed) {
-            self.table.store_block(stream, block.bound, &block.bytes);
+            self.table.store_block(stream, block.upper, &block.bytes);
             if block.age_stale {
-                self.table.update_summary(stream, block.bound, rows_in(&block.bytes));
+                self.table.update_summary(stream, block.upper, rows_in(&block.bytes));
             }
         }
     }
 }
 
-impl<const K: usize, const N: usize> Block<K, N> {
+impl<const K: usize, const N: usize> RowBlock<K, N> {
     fn seek(&mut self, key: [u64; K]) -> Option<[u64; N]> {
         let (mut at, end) = (self.row_range.start, self.bytes.len());
         let mut rest = &self.bytes[at..];
@@ -209,17 +208,17 @@ impl<const K: usize, const N: usize> Block<K, N> {
         self.bytes.drain(self.row_range.clone());
         let end = self.bytes.len();
         match row {
-            None if end == self.start => {
+            None if end == self.offset => {
                 self.bytes.clear();
-                (self.start, self.row_range) = (0, 0..0);
+                (self.offset, self.row_range) = (0, 0..0);
             }
             None => self.row_range = at..at,
-            Some(row) if end == self.start => {
+            Some(row) if end == self.offset => {
                 self.bytes.clear();
-                push_base(&mut self.bytes, &row);
-                (self.base_row, self.start) = (row, self.bytes.len());
+                push_base_row(&mut self.bytes, &row);
+                (self.base_row, self.offset) = (row, self.bytes.len());
                 push_row(&mut self.bytes, &row, &row);
-                self.row_range = self.start..self.bytes.len();
+                self.row_range = self.offset..self.bytes.len();
             }
             Some(row) => {
                 push_row(&mut self.bytes, &row, &self.base_row);
@@ -241,7 +240,7 @@ fn rows_in<const N: usize>(mut block: &[u8]) -> impl Iterator<Item = [u64; N]> {
 fn encode_block<const N: usize>(rows: &[[u64; N]]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(N * BLOCK_BYTES_PER_COLUMN);
     if let Some(base) = rows.first() {
-        push_base(&mut bytes, base);
+        push_base_row(&mut bytes, base);
     }
     for row in rows {
         push_row(&mut bytes, row, &rows[0]);
@@ -249,7 +248,7 @@ fn encode_block<const N: usize>(rows: &[[u64; N]]) -> Vec<u8> {
     bytes
 }
 
-fn push_base(out: &mut Vec<u8>, base: &[u64]) {
+fn push_base_row(out: &mut Vec<u8>, base: &[u64]) {
     for &number in base {
         push_varint(out, number);
     }

@@ -1,4 +1,4 @@
-//! Finds the old rows of a table without walking the young ones.
+//! Finds a table's oldest pending entries without scanning the recently delivered ones.
 //!
 //! A table's *summary* is a table with one row for each block but the open one: the block's key, and the age of its
 //! oldest row. It has a summary too, and so on while there is more than an open block.
@@ -13,33 +13,34 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use super::records::RecordSection;
-use super::rows::{AgeSummary, DeliveryAge, MAX_KEY, Table};
+use super::rows::{AgeSummary, DeliveryAge, MAX_KEY, RowTable};
 use crate::collection::value::Collection;
 
 /// A table with one row per block: the block's key, left-padded with zeros, and the age of its oldest row.
-pub(super) type SummaryTable = Table<3, 5>;
+pub(super) type SummaryTable = RowTable<3, 5>;
 
 type Rows<'a, const N: usize> = Box<dyn Iterator<Item = [u64; N]> + 'a>;
 
 impl SummaryTable {
     /// Creates a summary table, whose last columns hold a delivery time and serial number.
     pub(super) fn with_age_columns(section: RecordSection) -> Self {
-        let ages = section
+        let age_summary = section
             .summary_section()
             .map(|section| AgeSummary { section, row_age: |row| [row[3], row[4]] });
-        Self { section, ages }
+        Self { section, age_summary }
     }
 }
 
-impl<const K: usize, const N: usize> Table<K, N> {
+impl<const K: usize, const N: usize> RowTable<K, N> {
     /// Returns the rows from `key` on that were delivered at or before `time_ms`.
-    pub(super) fn older<'a>(
+    pub(super) fn idle_since<'a>(
         self,
         stream: &'a Collection<'a>,
         key: [u64; K],
         time_ms: u64,
     ) -> Rows<'a, N> {
-        let closed = self.summary(stream).map(|it| it.older(stream, pad_key(key), time_ms));
+        let closed =
+            self.summary_table(stream).map(|it| it.idle_since(stream, pad_key(key), time_ms));
         let (bounds, mut last) = (closed.into_iter().flatten().map(block_bound), None);
         // Skip repeated blocks, which a malformed restored summary may contain at every level.
         let bounds = bounds.chain([[MAX_KEY; K]]).filter(move |&bound| {
@@ -48,12 +49,12 @@ impl<const K: usize, const N: usize> Table<K, N> {
             is_next
         });
         let rows = bounds.flat_map(move |bound| self.block_rows(stream, bound));
-        Box::new(rows.filter(move |row| row[..K] >= key[..] && self.age(row)[0] <= time_ms))
+        Box::new(rows.filter(move |row| row[..K] >= key[..] && self.row_age(row)[0] <= time_ms))
     }
 
     /// The rows from `key` on, oldest first.
     pub(super) fn rows_by_age<'a>(self, stream: &'a Collection<'a>, key: [u64; K]) -> Rows<'a, N> {
-        let closed = self.summary(stream).map(|it| it.rows_by_age(stream, pad_key(key)));
+        let closed = self.summary_table(stream).map(|it| it.rows_by_age(stream, pad_key(key)));
         let mut closed = closed.into_iter().flatten().peekable();
         let (mut heap, mut seen) = (BinaryHeap::new(), BTreeSet::new());
         let mut next = Some([MAX_KEY; K]);
@@ -61,7 +62,7 @@ impl<const K: usize, const N: usize> Table<K, N> {
             loop {
                 if let Some(bound) = next.take().filter(|&bound| seen.insert(bound)) {
                     let rows = self.block_rows(stream, bound).filter(|row| row[..K] >= key[..]);
-                    heap.extend(rows.map(|row| Reverse((self.age(&row), row))));
+                    heap.extend(rows.map(|row| Reverse((self.row_age(&row), row))));
                 }
                 let oldest = heap.peek().map(|Reverse((age, _))| *age);
                 match closed.next_if(|row| oldest.is_none_or(|age| [row[3], row[4]] < age)) {
@@ -79,7 +80,7 @@ impl<const K: usize, const N: usize> Table<K, N> {
         bound: [u64; K],
         rows: impl Iterator<Item = [u64; N]>,
     ) {
-        let Some(ages) = self.ages.filter(|_| bound != [MAX_KEY; K]) else { return };
+        let Some(ages) = self.age_summary.filter(|_| bound != [MAX_KEY; K]) else { return };
         let (key @ [first, second, third], mut cursor) =
             (pad_key(bound), SummaryTable::with_age_columns(ages.section).cursor());
         let oldest = rows.map(|row| <(u64, u64)>::from((ages.row_age)(&row))).min();
@@ -90,13 +91,13 @@ impl<const K: usize, const N: usize> Table<K, N> {
         cursor.close(stream);
     }
 
-    pub(super) fn age(&self, row: &[u64; N]) -> DeliveryAge {
-        self.ages.map_or([0; 2], |it| (it.row_age)(row))
+    pub(super) fn row_age(&self, row: &[u64; N]) -> DeliveryAge {
+        self.age_summary.map_or([0; 2], |it| (it.row_age)(row))
     }
 
     /// Returns this table's summary, or `None` if the summary is absent or empty.
-    fn summary(self, stream: &Collection<'_>) -> Option<SummaryTable> {
-        let section = self.ages?.section;
+    fn summary_table(self, stream: &Collection<'_>) -> Option<SummaryTable> {
+        let section = self.age_summary?.section;
         section.records_from(stream, &[]).next().map(|_| SummaryTable::with_age_columns(section))
     }
 }

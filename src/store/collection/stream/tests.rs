@@ -7,7 +7,7 @@ use sunstar_base::{ClusterVersion, Rules};
 use sunstar_rdb::StreamId;
 
 use super::keys::{PACKABLE_ID_MS_END, PackedKey};
-use super::records::{PAGES, RecordSection, TRIM_CANDIDATES, Tag};
+use super::records::{NAME_PAGES, RecordSection, TRIM_CANDIDATES, Tag};
 use super::{ConsumerId, Delivery, Group, Header, Update};
 use crate::collection::{Collection, DiffCursor, Format, Kind, SavedItems, UndoLog};
 use crate::tree::Item;
@@ -49,9 +49,9 @@ fn random_bytes(random: &mut Rng, max: usize) -> Vec<u8> {
 }
 
 /// Each pending entry with the serial number of its delivery.
-type Pending = BTreeMap<StreamId, (Delivery, u64)>;
+type PendingModel = BTreeMap<StreamId, (Delivery, u64)>;
 
-fn compare_pending(stream: &Collection<'_>, group: Group, model: &Pending, random: &mut Rng) {
+fn compare_pending(stream: &Collection<'_>, group: Group, model: &PendingModel, random: &mut Rng) {
     let (first, owner) = (StreamId::new(random.u64(..9), 3), ConsumerId(random.u64(..4)));
     let later = || model.range(first..).map(|(&id, it)| (id, it.0));
     assert!(group.pending_from_id(stream, first).eq(later()));
@@ -86,7 +86,7 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
             (stream_with_group(rules), &mut Rng::with_seed(seed));
         stream.add_entry(StreamId(1), &[b"", b""], rules);
         let neighbour = stream.add_group(b"h", (StreamId::ZERO, None), rules);
-        let (mut model, mut serial) = (Pending::new(), 0);
+        let (mut model, mut serial) = (PendingModel::new(), 0);
         for round in 0..200 {
             group.update(&mut stream, &random_ids(random), &mut |_, id, old| {
                 assert_eq!(old, model.get(&id).map(|it| it.0));
@@ -113,7 +113,11 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
         assert_eq!(group.has_time_index(), seed != 2);
         stream.remove_group(b"g", &group);
         stream.remove_group(b"h", &neighbour);
-        assert_eq!(stream.len() - PAGES.ranks(&stream).len(), 2, "the header and the entry stay");
+        assert_eq!(
+            stream.len() - NAME_PAGES.ranks(&stream).len(),
+            2,
+            "the header and the entry stay"
+        );
     }
 }
 
@@ -128,7 +132,7 @@ fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
                 Delivery { owner: ConsumerId(number % 10), time_ms: (1 << 40) + number, count: 1 };
             group.update(&mut stream, batch, &mut |_, _, _| Update::Set(delivery));
         }
-        assert!(stream.cost().actual < 25 * 10_000, "{:?}", stream.cost());
+        assert!(stream.memory_cost().actual < 25 * 10_000, "{:?}", stream.memory_cost());
         assert_eq!(group.acknowledge(&mut stream, &ids), 10_000);
         assert_eq!(stream.len(), 1 + records, "the group, ten counts and the acknowledgements");
     }
@@ -203,7 +207,7 @@ fn field_names_are_shared_and_unique_names_cost_little() {
             let texts = [name.as_bytes(), b"57", b"temperature", b"21.5", b"humidity", b"55"];
             stream.add_entry(StreamId((1 << 104) + number * step), &texts, rules);
         }
-        stream.cost().actual / 10_000
+        stream.memory_cost().actual / 10_000
     };
     for step in [1, 1 << 64] {
         for sets in [1, 12] {
@@ -235,10 +239,10 @@ fn malformed_records_and_entries_cause_no_panic() {
         println!("seed {seed}");
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
-        let topics = [Tag::NameDirectory, Tag::Counts, Tag::ById, Tag::ByConsumer];
+        let topics = [Tag::NameDirectory, Tag::PendingCounts, Tag::ById, Tag::ByConsumer];
         let further = [Tag::Acknowledged, Tag::ByConsumerWithTime, Tag::ByIdSummary];
         let sections = topics.into_iter().chain(further).map(|it| RecordSection::new(1, it));
-        for section in sections.chain([PAGES, TRIM_CANDIDATES]).flat_map(|it| [it; 2]) {
+        for section in sections.chain([NAME_PAGES, TRIM_CANDIDATES]).flat_map(|it| [it; 2]) {
             section.put(&mut stream, &random_bytes(random, 40), &random_bytes(random, 400));
         }
         for short in random_ids(random).into_iter().filter_map(PackedKey::from_id) {
@@ -269,12 +273,17 @@ fn a_short_trim_is_charged_and_undone_like_single_removals() {
     let whole = stream.make_large().hash();
     for count in [15, 16, 100, 255, 256] {
         let [together, singly] = [count, 1].map(|step| {
-            let (large, start, end) = (stream.make_large(), sunstar_meter::total_used(), 1 + step);
+            let (large, start, end) =
+                (stream.make_large(), sunstar_meter::total_work_used(), 1 + step);
             large.begin_undo_log(UndoLog::new(0, SavedItems::default(), V6, None));
             (0..count / step).for_each(|_| large.remove_range(1..end));
             let trail = large.take_undo_log().unwrap();
-            let effect =
-                (sunstar_meter::total_used() - start, trail.bytes(), large.hash(), large.size());
+            let effect = (
+                sunstar_meter::total_work_used() - start,
+                trail.bytes(),
+                large.hash(),
+                large.size(),
+            );
             assert_eq!(large.recomputed_hash(), large.hash());
             large.undo(*trail);
             assert_eq!([large.hash(), large.recomputed_hash()], [whole; 2]);

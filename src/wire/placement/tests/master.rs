@@ -13,12 +13,12 @@ use sunstar_placement::{AmendedGroup, MapAmendment};
 
 use super::*;
 
-fn node(id: u64) -> NodeInfo {
+fn sample_node(id: u64) -> NodeInfo {
     let (client_address, peer_address) = (format!("host{id}:1"), format!("host{id}:2"));
     NodeInfo { id: NodeId(id), client_address, peer_address }
 }
 
-fn commands() -> Vec<Command> {
+fn sample_commands() -> Vec<Command> {
     let some = |step| Slot::all().step_by(step).collect::<Vec<Slot>>();
     vec![
         Command::Join {
@@ -26,9 +26,9 @@ fn commands() -> Vec<Command> {
             lanes: 2,
             incarnations: (1..=3).map(|id| (NodeId(id), Incarnation(id << 9))).collect(),
         },
-        Command::AddNode(node(4)),
+        Command::AddNode(sample_node(4)),
         Command::Move { slots: some(3), to: GroupId(2) },
-        Command::AddNode(NodeInfo { client_address: "elsewhere:1".to_owned(), ..node(4) }),
+        Command::AddNode(NodeInfo { client_address: "elsewhere:1".to_owned(), ..sample_node(4) }),
         Command::Drain(NodeId(1)),
         Command::Leave { groups: vec![GroupId(5), GroupId(1)] },
         Command::Forget(GroupId(5)),
@@ -43,17 +43,17 @@ fn commands() -> Vec<Command> {
 }
 
 /// Returns a shard master that has applied all of `commands()`.
-fn master() -> Master {
-    let nodes = (1..=3).map(node).collect();
+fn sample_master() -> Master {
+    let nodes = (1..=3).map(sample_node).collect();
     let mut master = Master::new(ShardMap::initial(nodes, 3).expect("valid"));
-    for (at, command) in (1..).zip(commands()) {
+    for (at, command) in (1..).zip(sample_commands()) {
         let told = master.apply(&command, WallTime(at));
         assert_eq!(told, Ok(at + 1), "{command:?}");
     }
     master
 }
 
-fn answers() -> Vec<Answer> {
+fn sample_answers() -> Vec<Answer> {
     let (group, node, address) = (GroupId(3), NodeId(4), "host:1".to_owned());
     let refusals = [
         Refusal::NoChange,
@@ -82,14 +82,14 @@ fn answers() -> Vec<Answer> {
 /// State hashes cover the shard master's encoding, so old and new nodes must produce identical bytes.
 #[test]
 fn the_bytes_never_change() {
-    let master = master();
+    let master = sample_master();
     let is_released =
         |answer: &&Answer| !matches!(answer, Err(Refusal::Recovering | Refusal::Replicas { .. }));
     let all = [
         encode_master(&master),
         encode_map(master.latest()),
-        commands().iter().flat_map(encode_command).collect(),
-        answers().iter().filter(is_released).flat_map(encode_answer).collect(),
+        sample_commands().iter().flat_map(encode_command).collect(),
+        sample_answers().iter().filter(is_released).flat_map(encode_answer).collect(),
     ];
     assert_eq!(
         all.map(|bytes| crc32c(&bytes)),
@@ -99,7 +99,7 @@ fn the_bytes_never_change() {
 
 #[test]
 fn a_master_is_read_as_it_was_written() {
-    let master = master();
+    let master = sample_master();
     let bytes = encode_master(&master);
     let read = decode_master(&bytes).expect("of our own encoding");
     assert_eq!(read, master);
@@ -113,28 +113,28 @@ fn a_master_is_read_as_it_was_written() {
 
 #[test]
 fn commands_and_answers_are_read_as_they_were_written() {
-    for command in commands() {
+    for command in sample_commands() {
         assert_eq!(decode_command(&encode_command(&command)), Ok(command));
     }
-    for answer in answers() {
+    for answer in sample_answers() {
         assert_eq!(decode_answer(&encode_answer(&answer)), Ok(answer));
     }
 }
 
 #[test]
 fn invalid_maps_are_rejected_with_their_cause() {
-    let mut wrong = master().latest().to_parts();
+    let mut wrong = sample_master().latest().to_parts();
     wrong.ranges[0].2 = META;
     let refused = decode_map(&encode_map_parts(&wrong));
     assert_eq!(refused, Err(MapBytesError::Placement(PlacementError::BadOwner(0))));
-    let refused = decode_map(&encode_map(&master().latest().clone())[8..]);
+    let refused = decode_map(&encode_map(&sample_master().latest().clone())[8..]);
     assert!(matches!(refused, Err(MapBytesError::Wire(_))), "{refused:?}");
 }
 
 /// If a corrupted state still decodes, querying it for any epoch must work.
 #[test]
 fn any_decoded_state_is_usable() {
-    let bytes = encode_master(&master());
+    let bytes = encode_master(&sample_master());
     let mut random = fastrand::Rng::with_seed(4);
     let mut believed = 0;
     for _ in 0..sunstar_testbed::extent(500, 3_000) {
@@ -174,11 +174,11 @@ fn the_largest_state_fits_where_it_is_kept() {
         at: WallTime(1),
         reason: Reason::AddNode(NodeId(1)),
         ranges: Vec::new(),
-        nodes: ListDiff { new: Vec::new(), old: vec![old_node(NodeId(1))] },
-        groups: ListDiff { new: Vec::new(), old: (1..=groups).map(old_group).collect() },
-        meta: Some(old_group(0)),
-        draining: Vec::new(),
-        leaving: Vec::new(),
+        nodes: ListDiff { new: Vec::new(), old_items: vec![old_node(NodeId(1))] },
+        groups: ListDiff { new: Vec::new(), old_items: (1..=groups).map(old_group).collect() },
+        old_meta_group: Some(old_group(0)),
+        drain_diff: Vec::new(),
+        toggled_leaving: Vec::new(),
     };
     let most = u32::try_from(GROUPS_MAX).expect("few");
     let ranges = Slot::all()
@@ -213,7 +213,7 @@ fn the_largest_state_fits_where_it_is_kept() {
         &Catalogue {
             schedule: None,
             began_ms: None,
-            backups: vec![BackupEntry { location: "l".repeat(1_024), ..backup() }; 1_000],
+            backups: vec![BackupEntry { location: "l".repeat(1_024), ..sample_backup() }; 1_000],
         },
     );
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
@@ -221,7 +221,7 @@ fn the_largest_state_fits_where_it_is_kept() {
 
 #[test]
 fn layouts_are_read_back_in_commands_maps_and_the_history() {
-    let map = ShardMap::initial(vec![node(1)], 4).unwrap();
+    let map = ShardMap::initial(vec![sample_node(1)], 4).unwrap();
     let mut master = Master::new(map);
     let outgrown = Layout::Outgrown { busy_percent: 97, throughput_percent: 410 };
     for layout in [Layout::New, outgrown, Layout::Pinned, Layout::Spread, Layout::Gathered] {

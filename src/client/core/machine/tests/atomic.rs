@@ -31,7 +31,7 @@ fn a_batch_has_a_frame_of_its_own_and_answers_in_order() {
     assert_eq!(world.cluster.write_frames, 4);
     let numbers = [(1, 0), (2, 1), (3, 1), (4, 1), (6, 0), (7, 2), (8, 2), (9, 2)];
     for (ticket, number) in numbers {
-        assert_eq!(world.applied(ticket), (Effect::Done, number, &b""[..]), "{ticket}");
+        assert_eq!(world.result(ticket), (Effect::Done, number, &b""[..]), "{ticket}");
     }
 }
 
@@ -52,7 +52,7 @@ fn a_batch_that_fails_changes_nothing() {
     world.run_until(4 + 4 + 4 + 3);
     let aborted = Saved::Rejected(Rejection::Aborted);
     for first in [10, 20] {
-        assert_eq!(world.applied(first), (Effect::CompareFailed, 0, &b""[..]));
+        assert_eq!(world.result(first), (Effect::CompareFailed, 0, &b""[..]));
         assert!((first + 1..first + 4).all(|ticket| world.outcomes[&ticket] == aborted));
     }
     assert_eq!([&world.outcomes[&30], &world.outcomes[&31]], [&aborted, &aborted]);
@@ -131,6 +131,6 @@ fn run_chaos_batches(seed: u64) -> World {
         world.run_until((first + 4).saturating_sub(12));
     }
     world.run_until(400);
-    world.drain();
+    world.deliver_to_servers();
     world
 }

@@ -152,10 +152,10 @@ fn increments_happen_once_while_slots_move_and_replies_are_lost() {
 fn a_group_that_is_gone_leaves_no_channel() {
     let mut world = World::new(3, 4, Options::default());
     submit_appends(&mut world, 0);
-    assert_eq!(world.core.by_group.len(), 3);
+    assert_eq!(world.core.channel_by_group.len(), 3);
     world.cluster.merge_into(GroupId(2));
     submit_appends(&mut world, 1);
-    assert_eq!(world.core.by_group.keys().collect::<Vec<_>>(), [&GroupId(2)]);
+    assert_eq!(world.core.channel_by_group.keys().collect::<Vec<_>>(), [&GroupId(2)]);
     assert_eq!(world.core.vacant_channels.len(), 2);
     world.wait(IDLE_TIMEOUT);
     assert_eq!(world.core.shared.links.len(), 1, "connections that nobody uses are closed");
@@ -205,7 +205,7 @@ fn slots_that_left_a_dead_group_are_found() {
         world.wait(Micros::from_secs(1));
     }
     assert_eq!(world.outcomes[&50], Saved::Rejected(Rejection::TimedOut));
-    assert_eq!(world.applied(51).2, b"x");
+    assert_eq!(world.result(51).2, b"x");
 }
 
 #[test]
@@ -215,10 +215,10 @@ fn a_group_whose_former_nodes_are_switched_off_is_found() {
     submit_appends(&mut world, 0);
     world.cluster.move_group(GroupId(1), &[NodeId(2)]);
     world.address_delays.insert("node-1".to_owned(), Micros::from_secs(3_600));
-    world.network_faults.lost = 100;
+    world.network_faults.request_lost = 100;
     world.submit(50, Command::Get { key: &key(0) });
     world.perform_actions();
-    world.network_faults.lost = 0;
+    world.network_faults.request_lost = 0;
     world.run_until(51);
-    assert_eq!(world.applied(50).2, b"x");
+    assert_eq!(world.result(50).2, b"x");
 }

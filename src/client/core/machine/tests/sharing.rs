@@ -3,7 +3,7 @@
 use sunstar_base::{CoreId, PeerCore, SLOT_COUNT, Slot};
 
 use super::*;
-use crate::core::link::{IDLE_TIMEOUT, Phase, Purpose};
+use crate::core::link::{IDLE_TIMEOUT, LinkPhase, Purpose};
 
 /// Enough groups for each node to lead four, on two cores.
 const GROUPS: u32 = 12;
@@ -32,7 +32,7 @@ fn assert_append_count(world: &World, times: usize) {
 
 fn ready_links(world: &World) -> Vec<ConnectionId> {
     let links = world.core.shared.links.iter();
-    let ready = links.filter(|(_, link)| link.phase == Phase::Ready);
+    let ready = links.filter(|(_, link)| link.phase == LinkPhase::Ready);
     ready.map(|(&connection, _)| connection).collect()
 }
 
@@ -215,7 +215,7 @@ fn a_silent_connection_is_given_up_for_every_group_on_it() {
     assert_eq!(world.core.counters().connections, 1 + 2 * 3 * 2);
 }
 
-/// Makes the client the gateway of `core` on a further node with 16 cores.
+/// Limits the client's connections as for a gateway on `core` of a fourth node with 16 cores.
 fn limit_links(world: &mut World, core: u16) {
     world.core.limit_links(Some(PeerCore { node: NodeId(4), core: CoreId(core) }), 16);
 }

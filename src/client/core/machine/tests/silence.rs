@@ -14,7 +14,7 @@ fn elect_successor(world: &mut World) {
 }
 
 fn assert_answered(world: &World) {
-    assert_eq!((world.applied(100).0, world.applied(101).0), (Effect::Done, Effect::NotFound));
+    assert_eq!((world.result(100).0, world.result(101).0), (Effect::Done, Effect::NotFound));
 }
 
 #[test]
@@ -88,5 +88,5 @@ fn ordered_reads_are_answered_by_one_node() {
     let late = world.cluster.receive(former, &delayed);
     world.core.handle_bytes(former, &late, world.now);
     world.run_until(3);
-    assert_eq!([world.applied(1).2, world.applied(2).2], [b"x", b"x"]);
+    assert_eq!([world.result(1).2, world.result(2).2], [b"x", b"x"]);
 }

@@ -24,7 +24,7 @@ const HSET: EventType = (b'h', "hset");
 /// The per-field reply codes of the hash TTL commands.
 const REPLY_NO_FIELD: i64 = -2;
 const REPLY_NO_TTL: i64 = -1;
-const UNCHANGED: i64 = 0;
+const REPLY_UNCHANGED: i64 = 0;
 const REPLY_CHANGED: i64 = 1;
 const REPLY_REMOVED: i64 = 2;
 
@@ -38,7 +38,9 @@ pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         for name in fields {
             reply.integer(match hash.field(name) {
                 None => REPLY_NO_FIELD,
-                Some(it) if !conditions.allow(it.deadline.cast_signed(), deadline) => UNCHANGED,
+                Some(it) if !conditions.allows(it.deadline.cast_signed(), deadline) => {
+                    REPLY_UNCHANGED
+                }
                 Some(_) => set_field_ttl(hash, name, lifetime, rules),
             });
         }
@@ -107,7 +109,7 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     if !is_allowed {
         return Ok(());
     }
-    space.edit(args[1], Hash, |hash| {
+    space.modify(args[1], Hash, |hash| {
         for [name, value] in pairs {
             match ttl_change {
                 Some(TtlChange::Keep) => hash.put_keep_ttl(name, value),
@@ -120,8 +122,9 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         Some(TtlChange::ExpireAt(_)) => &[HSET, HEXPIRE],
         // The fields are removed in a second edit, so that `WATCH` and keyspace events see the key created and deleted.
         Some(TtlChange::Expired) => {
-            space
-                .edit(args[1], Hash, |hash| pairs.iter().for_each(|[it, _]| _ = hash.remove(it)))?;
+            space.modify(args[1], Hash, |hash| {
+                pairs.iter().for_each(|[it, _]| _ = hash.remove(it))
+            })?;
             &[HSET, HDEL]
         }
         _ => &[HSET],
@@ -142,7 +145,7 @@ fn edit_ttls(
         TtlChange::ExpireAt(_) => &[HEXPIRE],
         TtlChange::Expired => &[HDEL],
     };
-    space.edit(key, Hash, edit)?
+    space.modify(key, Hash, edit)?
 }
 
 /// Applies a TTL change to one field, and returns the field's reply code.
@@ -151,7 +154,7 @@ fn set_field_ttl(hash: &mut Collection<'_>, name: &[u8], lifetime: TtlChange, ru
     // Setting a deadline copies the value, so an unchanged one is rewritten only to trigger `WATCH` and keyspace events.
     let skips_repeats = hash.is_changed() && rules.bounds_repeated_arguments();
     match lifetime {
-        TtlChange::Keep => return UNCHANGED,
+        TtlChange::Keep => return REPLY_UNCHANGED,
         TtlChange::Persist if field.deadline == 0 => return REPLY_NO_TTL,
         TtlChange::Persist => hash.set_deadline(name, 0),
         TtlChange::ExpireAt(deadline) if skips_repeats && deadline == field.deadline => {}

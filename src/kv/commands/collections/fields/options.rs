@@ -5,7 +5,7 @@ use sunstar_commands::Id;
 use sunstar_txn::envelope::CallArgs;
 
 use crate::calls::Args;
-use crate::calls::arguments::{at_least, integer, is_arg};
+use crate::calls::arguments::{at_least, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, formatted, invalid_expiry, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::commands::keys::lifetimes::{ExpireConditions, TtlForm};
@@ -13,13 +13,12 @@ use crate::commands::keys::lifetimes::{ExpireConditions, TtlForm};
 /// The latest date that Redis accepts, in milliseconds.
 const EXPIRY_MS_MAX: i64 = (1 << 46) - 1;
 
-const NO_FIELDS: Failure =
+const MISSING_FIELDS_ERROR: Failure =
     static_error("ERR Mandatory argument FIELDS is missing or not at the right position");
-const WRONG_COUNT: Failure =
+const FIELD_COUNT_ERROR: Failure =
     static_error("ERR The `numfields` parameter must match the number of arguments");
 const TOO_FEW_ARGUMENTS: Failure = static_error("ERR wrong number of arguments");
 
-/// A change to a hash field's TTL.
 #[derive(Clone, Copy)]
 pub(super) enum TtlChange {
     Keep,
@@ -52,10 +51,10 @@ pub(super) struct FieldOptions<'a> {
 /// Returns the fields of `command key FIELDS numfields field…`.
 pub(crate) fn parse_fields(args: CallArgs<'_>) -> Result<CallArgs<'_>, Failure> {
     if !is_arg(args[2], "FIELDS") {
-        return Err(NO_FIELDS);
+        return Err(MISSING_FIELDS_ERROR);
     }
     let count = at_least(1, args[3], "ERR Number of fields must be a positive integer")?;
-    Some(&args[4..]).filter(|fields| fields.len() == count).ok_or(WRONG_COUNT)
+    Some(&args[4..]).filter(|fields| fields.len() == count).ok_or(FIELD_COUNT_ERROR)
 }
 
 impl TtlChange {
@@ -72,14 +71,14 @@ impl<'a> ExpireArgs<'a> {
             unreachable!("the arity is checked")
         };
         if !is_arg(label, "FIELDS") {
-            return Err(NO_FIELDS);
+            return Err(MISSING_FIELDS_ERROR);
         }
         let count = at_least(1, count, "ERR Parameter `numFields` should be greater than 0")?;
-        let (fields, after) = rest.split_at_checked(count).ok_or(WRONG_COUNT)?;
+        let (fields, after) = rest.split_at_checked(count).ok_or(FIELD_COUNT_ERROR)?;
         let conditions = match (before, after) {
             (_, []) => before.unwrap_or_default(),
-            (None, [word]) => ExpireConditions::from_option(word).ok_or(WRONG_COUNT)?,
-            _ => return Err(WRONG_COUNT),
+            (None, [word]) => ExpireConditions::from_option(word).ok_or(FIELD_COUNT_ERROR)?,
+            _ => return Err(FIELD_COUNT_ERROR),
         };
         Ok(Self { deadline, conditions, fields })
     }
@@ -154,7 +153,7 @@ fn parse_time(
     text: &[u8],
     name: &[u8],
 ) -> Result<i64, Failure> {
-    let number = integer(text)?;
+    let number = parse_int(text)?;
     if number < 0 {
         return Err(static_error("ERR invalid expire time, must be >= 0"));
     }

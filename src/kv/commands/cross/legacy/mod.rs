@@ -2,7 +2,7 @@
 
 pub(crate) mod slot_locks;
 
-use sunstar_meter::Policy;
+use sunstar_meter::MeterPolicy;
 
 use crate::calls::call::Call;
 use crate::calls::keyspace::Keyspace;
@@ -10,16 +10,16 @@ use crate::calls::work;
 use crate::planted::{PlantedBug, is_planted};
 
 /// Executes a committed write as cluster version 4 did. In a slot range, a write that exceeds version 3's limits is lost.
-pub(super) fn commit(space: &mut Keyspace<'_>, call: Call<'_>) {
+pub(super) fn apply_committed_write(space: &mut Keyspace<'_>, call: Call<'_>) {
     debug_assert!(
         !space.rules().commits_without_limits() || is_planted(PlantedBug::CommitMeetsLimit)
     );
-    if space.range.is_none() {
+    if space.slot_range.is_none() {
         space.start_work_meter();
     } else if is_planted(PlantedBug::CommitMeetsLimit) {
-        work::begin(u64::MAX, &Policy { elements_max: 2, ..work::LEGACY_POLICY });
+        work::start_meter(u64::MAX, &MeterPolicy { elements_max: 2, ..work::LEGACY_POLICY });
     } else {
-        work::begin(u64::MAX, &work::LEGACY_POLICY);
+        work::start_meter(u64::MAX, &work::LEGACY_POLICY);
     }
     let mut reply = space.inner_reply(Vec::new());
     _ = call.run(space, &mut reply);

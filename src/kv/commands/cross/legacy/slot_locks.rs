@@ -1,4 +1,4 @@
-//! `CLAIM` of cluster version 4: a pipeline's lock, which closes whole slots to everybody but pipelines on other keys.
+//! Pipeline locks of cluster version 4 (`CLAIM`), which block whole slots except for pipelines on other keys.
 
 use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_store::table::records::slot_lock_name;
@@ -12,7 +12,7 @@ use crate::commands::cross::answers::write_answer;
 use crate::locks::leases::LEASE_MS;
 
 /// Locks the requested keys that are free, and answers with the keys that it could not lock.
-pub(crate) fn lock(
+pub(crate) fn lock_available_keys(
     space: &mut Keyspace<'_>,
     nonce: u64,
     keys: &[u8],

@@ -12,7 +12,7 @@ use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
 
 use super::groups::{Groups, KEYS, SLOTS, START_MS, Setup};
 use super::{KeyStates, uses_keyspace};
-use crate::Notice;
+use crate::WaitNotice;
 
 /// The nonce of the gateway's own transactions and pipeline locks.
 const NONCE: u64 = 2;
@@ -28,7 +28,6 @@ const SCRIPT: &str = "redis.call('incr', KEYS[1]) local reply
     for _ = 1, TIMES do reply = redis.pcall(unpack(ARGV)) end
     redis.call('incr', KEYS[1]) return {1, reply, 2}";
 
-/// How a client wraps a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Plain,
@@ -44,7 +43,6 @@ pub(super) enum Route {
     Direct,
     /// The call is tried in a single group through the log, wrapped in the internal `LOCAL` call.
     Local,
-    /// The call is sent under a pipeline's lock.
     PipelineLock,
     /// Each key is in a separate group. The primary slot is that of the key with the given index.
     CrossGroup(usize),
@@ -56,7 +54,6 @@ pub(super) enum Route {
 pub(super) struct Request {
     pub(super) sample: Sample,
     pub(super) form: Form,
-    /// How often a transaction or a script runs the command.
     pub(super) repeats: usize,
     /// Whether the request's keys have TTLs, and whether its transaction watches them.
     has_ttls: bool,
@@ -101,11 +98,11 @@ impl Request {
         routes
     }
 
-    pub(super) fn prepare(&self, route: Route, fills: KeyStates) -> Groups {
+    pub(super) fn set_up_groups(&self, route: Route, fills: KeyStates) -> Groups {
         let uses_all = uses_keyspace(self.sample.command);
         let mut groups = Groups::new(route.crosses_groups(), uses_all);
         for (key, &fill) in fills[..self.key_count()].iter().enumerate() {
-            groups.fill(key, fill, self.sample.content, self.has_ttls);
+            groups.set_up_key(key, fill, self.sample.content, self.has_ttls);
             if self.watches_keys && fill != Setup::Expired {
                 let reply = groups.write(SLOTS[key], &call_of(["WATCH", KEYS[key]])).unwrap();
                 let sign = str::from_utf8(&reply).unwrap().lines().last().unwrap();
@@ -133,7 +130,8 @@ impl Request {
             Route::SlotRanges => KEYS_MAX,
             _ => 0,
         };
-        let (slot, call, command) = (SLOTS[home], self.call(groups, home), self.sample.command);
+        let (slot, call, command) =
+            (SLOTS[home], self.encode_call(groups, home), self.sample.command);
         match route {
             Route::Direct if self.is_blocking() => block_then_cancel(groups, &call),
             Route::Direct if self.form == Form::Plain && command.is_read() => {
@@ -173,7 +171,7 @@ impl Request {
     }
 
     /// Encodes the request as a call to the slot of key number `home`.
-    pub(super) fn call(&self, groups: &Groups, home: usize) -> Vec<u8> {
+    pub(super) fn encode_call(&self, groups: &Groups, home: usize) -> Vec<u8> {
         let Sample { command, ref words, key_count, .. } = self.sample;
         let head = call_of(uses_keyspace(command).then_some("KEYSPACE"));
         let (own, count) = ([head, call_of(words)].concat(), call_of(["INCR", COUNTER_KEY]));
@@ -197,17 +195,17 @@ impl Request {
 }
 
 /// Sends one step of a blocking wait, such as `START` or `CANCEL`, to the slot of the first key.
-pub(super) fn block(groups: &mut Groups, step: &str, call: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn send_block_step(groups: &mut Groups, step: &str, call: &[u8]) -> Option<Vec<u8>> {
     groups.write(SLOTS[0], &[&call_of(["BLOCK", step, "id"]), call].concat())
 }
 
 fn block_then_cancel(groups: &mut Groups, call: &[u8]) -> Option<Vec<u8>> {
-    let reply = block(groups, "START", call)?;
-    if Notice::read(&reply).is_none() {
+    let reply = send_block_step(groups, "START", call)?;
+    if WaitNotice::read(&reply).is_none() {
         return Some(reply);
     }
-    groups.shortage = None;
-    assert_eq!(block(groups, "CANCEL", call).unwrap(), b"+CANCELLED\r\n");
+    groups.exhausted = None;
+    assert_eq!(send_block_step(groups, "CANCEL", call).unwrap(), b"+CANCELLED\r\n");
     Some(b"_\r\n".to_vec())
 }
 

@@ -1,4 +1,4 @@
-//! Groups whose keys, slots and limits are in a chosen state.
+//! A test fixture that sets up groups with given key states, slot states and resource limits.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -17,7 +17,7 @@ use sunstar_txn::locks::ACQUIRED_PREFIX;
 use sunstar_txn::{Answer, Step, Transaction};
 
 use crate::commands::tests::locks::lock_call;
-use crate::state::transactions::unfinished;
+use crate::state::transactions::unfinished_txns;
 use crate::{Command, Limits, Machine, Operation, Position, SizeLimit, SlotState, Status};
 
 /// The keys for test commands, followed by one that no command uses, in ascending slot order.
@@ -41,9 +41,8 @@ pub(super) enum Setup {
     OtherType,
 }
 
-/// The reason that a key or slot is inaccessible.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Obstacle {
+pub(super) enum AccessFault {
     Locked,
     RangeLock,
     PipelineLock,
@@ -51,17 +50,16 @@ pub(super) enum Obstacle {
     MigratingIn,
 }
 
-pub(super) const KEY_BLOCKERS: [Obstacle; 5] = [
-    Obstacle::Locked,
-    Obstacle::RangeLock,
-    Obstacle::PipelineLock,
-    Obstacle::Migrating,
-    Obstacle::MigratingIn,
+pub(super) const KEY_ACCESS_FAULTS: [AccessFault; 5] = [
+    AccessFault::Locked,
+    AccessFault::RangeLock,
+    AccessFault::PipelineLock,
+    AccessFault::Migrating,
+    AccessFault::MigratingIn,
 ];
 
-/// A resource limit that is lowered for a call.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Shortage {
+pub(super) enum Resource {
     /// Memory is full, except for the reserve for commands that add no data.
     FullMemory,
     /// Memory is full, and there is no reserve.
@@ -78,11 +76,10 @@ pub(super) enum Shortage {
     },
 }
 
-/// Values by key name and database.
-pub(super) type ValuesByKey = BTreeMap<(String, u8), Value>;
+pub(super) type ValuesByKey = BTreeMap<(String, u8), DumpedValue>;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Value {
+pub(super) struct DumpedValue {
     elements: usize,
     expiry: u64,
     pub(super) dump: String,
@@ -92,17 +89,17 @@ pub(super) struct Value {
 pub(super) struct Groups {
     machines: Vec<(Machine, SessionId)>,
     now_ms: u64,
-    pub(super) shortage: Option<Shortage>,
-    key_blocker: Option<(Slot, Obstacle)>,
+    pub(super) exhausted: Option<Resource>,
+    access_fault: Option<(Slot, AccessFault)>,
     /// The keys that the client watches, each followed by its version token.
     pub(super) watched: Vec<Vec<u8>>,
 }
 
-pub(super) fn keys() -> [String; KEYS_MAX] {
+pub(super) fn key_names() -> [String; KEYS_MAX] {
     std::array::from_fn(|at| KEYS[at].to_owned())
 }
 
-impl Shortage {
+impl Resource {
     pub(super) fn random_variants(random: &mut Rng) -> [Self; 6] {
         [
             Self::FullMemory,
@@ -137,10 +134,16 @@ impl Groups {
             (machine, session)
         };
         let machines = served.iter().zip(1..).map(start).collect();
-        Self { machines, now_ms: START_MS, shortage: None, key_blocker: None, watched: Vec::new() }
+        Self {
+            machines,
+            now_ms: START_MS,
+            exhausted: None,
+            access_fault: None,
+            watched: Vec::new(),
+        }
     }
 
-    pub(super) fn fill(&mut self, key: usize, fill: Setup, content: Content, expires: bool) {
+    pub(super) fn set_up_key(&mut self, key: usize, fill: Setup, content: Content, expires: bool) {
         let (content, lifetime) = match fill {
             Setup::Absent => return,
             Setup::Expired => (content, Some("1")),
@@ -158,19 +161,19 @@ impl Groups {
         self.now_ms = START_MS + 2;
     }
 
-    pub(super) fn block_key(&mut self, key: usize, obstacle: Obstacle) {
+    pub(super) fn block_key(&mut self, key: usize, obstacle: AccessFault) {
         let slot = SLOTS[key];
-        self.key_blocker = Some((slot, obstacle));
+        self.access_fault = Some((slot, obstacle));
         let mut hold = Step::Hold.of(&rival_transaction());
         hold.extend(call_of([call_of([call_of(["DEL", KEYS[key]])])]));
         match obstacle {
-            Obstacle::Locked => {}
-            Obstacle::RangeLock => hold.extend(call_of([slot.number().to_le_bytes()])),
-            Obstacle::PipelineLock => return assert!(self.try_pipeline_lock(RIVAL, key)),
-            Obstacle::Migrating => {
+            AccessFault::Locked => {}
+            AccessFault::RangeLock => hold.extend(call_of([slot.number().to_le_bytes()])),
+            AccessFault::PipelineLock => return assert!(self.try_pipeline_lock(RIVAL, key)),
+            AccessFault::Migrating => {
                 return assert!(self.begin_entry(slot).freeze_slot(slot).is_ok());
             }
-            Obstacle::MigratingIn => return self.reimport_slot(slot),
+            AccessFault::MigratingIn => return self.reimport_slot(slot),
         }
         let answer = self.write(slot, &hold).expect("served");
         assert!(matches!(Answer::read(&answer), Some(Answer::Receipt(_))), "{answer:?}");
@@ -178,16 +181,16 @@ impl Groups {
 
     /// Removes the injected lock or migration, and restores the normal limits.
     pub(super) fn clear_faults(&mut self) {
-        self.shortage = None;
-        let Some((slot, obstacle)) = self.key_blocker.take() else { return };
+        self.exhausted = None;
+        let Some((slot, obstacle)) = self.access_fault.take() else { return };
         match (self.machine(slot).slot_state(slot), obstacle) {
-            (SlotState::Frozen { index }, _) => {
-                self.begin_entry(slot).thaw_slot(slot, index).unwrap();
+            (SlotState::Frozen { log_index }, _) => {
+                self.begin_entry(slot).thaw_slot(slot, log_index).unwrap();
             }
             (SlotState::Arriving(arrival), _) => {
                 self.begin_entry(slot).serve_slot(slot, arrival.id).unwrap();
             }
-            (_, Obstacle::PipelineLock) => {
+            (_, AccessFault::PipelineLock) => {
                 self.apply_final_step(slot, &Step::Release.of_claim(RIVAL))
             }
             _ => self.apply_final_step(slot, &Step::Drop.of(&rival_transaction())),
@@ -200,22 +203,22 @@ impl Groups {
 
     /// Applies a final step of a transaction or pipeline, and asserts that it succeeds even with full memory.
     pub(super) fn apply_final_step(&mut self, slot: Slot, step: &[u8]) {
-        let shortage = self.shortage;
-        self.shortage.get_or_insert(Shortage::NoReserve);
+        let shortage = self.exhausted;
+        self.exhausted.get_or_insert(Resource::NoReserve);
         let reply = self.write(slot, step).map(|it| it.escape_ascii().to_string());
         assert_eq!(reply.as_deref(), Some("+OK\\r\\n"), "{}", step.escape_ascii());
-        self.shortage = shortage;
+        self.exhausted = shortage;
     }
 
     /// Applies a call in its own log entry. Returns the reply, or `None` if the status is not `Ok`.
     pub(super) fn write(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
-        let (session, shortage) = (self.machines[self.machine_index(slot)].1, self.shortage);
+        let (session, shortage) = (self.machines[self.machine_index(slot)].1, self.exhausted);
         let machine = self.begin_entry(slot);
         let index = machine.applied().0;
         let sequence = Sequence(index.0);
         let mut batch = machine.begin_batch(session, sequence).expect("open");
         batch.set_staging_owner(Some(Owner::default()));
-        if let Some(Shortage::StringBytes(bytes)) = shortage {
+        if let Some(Resource::StringBytes(bytes)) = shortage {
             batch.limit_string_length(bytes);
         }
         let command = Command { sequence, operation: Operation::Call { slot, call } };
@@ -250,13 +253,12 @@ impl Groups {
                 };
                 let dump = dump.escape_ascii().to_string();
                 let name = (entry.key().escape_ascii().to_string(), database.unwrap());
-                keys.insert(name, Value { elements, expiry: entry.expiry(), dump });
+                keys.insert(name, DumpedValue { elements, expiry: entry.expiry(), dump });
             }
         }
         keys
     }
 
-    /// Returns the accounted memory of all state machines, in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
         self.machines.iter().map(|(machine, _)| machine.bytes()).sum()
     }
@@ -264,7 +266,7 @@ impl Groups {
     /// Frees all deferred garbage, as a core's event loop would.
     pub(super) fn free_garbage(&mut self) {
         for (machine, _) in &mut self.machines {
-            while machine.reclaim(usize::MAX) {}
+            while machine.free_dropped_keys(usize::MAX) {}
         }
     }
 
@@ -284,7 +286,9 @@ impl Groups {
             let hashes = tables.slot_entries(slot, 0).map(Entry::recomputed_content_hash);
             assert_eq!(hashes.fold(0, u64::wrapping_add), tables.slot_content_hash(slot));
             assert!(
-                tables.serves(slot) && !tables.has_locks() && unfinished(tables).next().is_none(),
+                tables.serves(slot)
+                    && !tables.has_locks()
+                    && unfinished_txns(tables).next().is_none(),
                 "slot {slot}"
             );
         }
@@ -301,7 +305,7 @@ impl Groups {
         let freeze = machine.freeze_slot(slot).unwrap();
         let export = machine.export(slot).unwrap();
         machine.drop_slot(slot, freeze).unwrap();
-        let mut pieces = export.contents(machine.begin_import(slot).unwrap());
+        let mut pieces = export.all_chunks(machine.begin_import(slot).unwrap());
         while let Some(piece) = pieces.next_piece(1_000) {
             machine.import_chunk(&piece).unwrap();
         }
@@ -314,28 +318,28 @@ impl Groups {
         machine.begin_entry(machine.applied().0.next(), Term(1), machine.clock());
         machine.advance_clock(WallTime(self.now_ms * 1_000));
         let full = SizeLimit { bytes_max: 1, is_hard: true };
-        match self.shortage {
-            Some(Shortage::FullMemory) => machine.set_limit(full),
-            Some(Shortage::NoReserve) => {
+        match self.exhausted {
+            Some(Resource::FullMemory) => machine.set_limit(full),
+            Some(Resource::NoReserve) => {
                 (limits.reserve_bytes_min, limits.journal_max) = (0, 0);
                 machine.set_limit(full);
             }
-            Some(Shortage::EntryGrowthBytes(bytes)) => {
+            Some(Resource::EntryGrowthBytes(bytes)) => {
                 limits.reserve_bytes_min = 0;
                 machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: false });
             }
-            Some(Shortage::Work(instructions)) => limits.work_max = instructions,
-            Some(Shortage::ReplyBytes(bytes)) => limits.long_reply_max = bytes,
-            Some(Shortage::MemoryAndWork { bytes, work }) => {
+            Some(Resource::Work(instructions)) => limits.work_max = instructions,
+            Some(Resource::ReplyBytes(bytes)) => limits.long_reply_max = bytes,
+            Some(Resource::MemoryAndWork { bytes, work }) => {
                 (limits.journal_max, limits.work_max) = (bytes, work);
                 // These tests do not fetch chunked replies, so all replies stay inline.
                 limits.inline_reply_bytes_max = usize::MAX;
                 machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: true });
             }
-            Some(Shortage::StringBytes(_)) | None => {}
+            Some(Resource::StringBytes(_)) | None => {}
         }
         machine.set_limits(limits);
-        if let Some(Shortage::MemoryAndWork { .. }) = self.shortage {
+        if let Some(Resource::MemoryAndWork { .. }) = self.exhausted {
             machine.use_entry_limit_for_reads();
         }
         machine

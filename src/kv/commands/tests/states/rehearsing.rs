@@ -23,7 +23,7 @@ struct Gateway {
 
 /// Runs a call as a trial run at the gateway and commits it. Returns the reply, or `None` if it exceeded a limit.
 pub(super) fn run_at_gateway(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u8>> {
-    coordinate(groups, Gateway::default(), Method::Rehearsed, &SLOTS[..1], call)
+    run_coordinator(groups, Gateway::default(), Method::Rehearsed, &SLOTS[..1], call)
 }
 
 /// Like [`run_at_gateway`], but first lets two groups try to execute the call themselves. The primary slot is the last
@@ -31,7 +31,7 @@ pub(super) fn run_at_gateway(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u
 pub(super) fn delegate(groups: &mut Groups, call: Vec<u8>, is_beside: bool) -> Option<Vec<u8>> {
     let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
     let primary_group = slots[..if is_beside { slots.len() } else { 1 }].to_vec();
-    coordinate(
+    run_coordinator(
         groups,
         Gateway { primary_group, ..Gateway::default() },
         Method::Delegated,
@@ -40,7 +40,7 @@ pub(super) fn delegate(groups: &mut Groups, call: Vec<u8>, is_beside: bool) -> O
     )
 }
 
-fn coordinate(
+fn run_coordinator(
     groups: &mut Groups,
     mut gateway: Gateway,
     method: Method,
@@ -114,14 +114,14 @@ impl Host<Vec<u8>> for Gateway {
         it: &Transaction,
         slot_ranges: Option<&SlotRanges>,
     ) {
-        let (nonce, primary, slot_ranges) = (it.nonce, it.home, slot_ranges.cloned());
+        let (nonce, primary_slot, slot_ranges) = (it.nonce, it.home, slot_ranges.cloned());
         let setting = RehearsalConfig {
             nonce,
-            primary,
+            primary_slot,
             slot_ranges,
             string_bytes_max: usize::MAX,
             call_bytes_max: CALL_MAX,
-            rules: sunstar_base::Rules::NEWEST,
+            version_rules: sunstar_base::Rules::NEWEST,
             cache: crate::KeyCopyCache::default(),
         };
         self.rehearsal = Some(Rehearsal::new(call.clone(), setting));

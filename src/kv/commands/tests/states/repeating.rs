@@ -8,14 +8,14 @@ use sunstar_base::ClusterVersion;
 use sunstar_generator::{Content, KEYS_MAX, Sample};
 
 use super::gateway::{Form, Request, Route};
-use super::groups::{self, Groups, Setup, Shortage};
+use super::groups::{self, Groups, Resource, Setup};
 use super::rehearsing::run_at_gateway;
 use super::{PrintOnPanic, SAMPLE_ATTEMPTS_MAX, for_each_command};
 
 const REPEAT_COUNT: usize = 400;
 
 /// Limits with little memory, but enough work to copy the value for each repeat.
-const TIGHT_MEMORY: Shortage = Shortage::MemoryAndWork { bytes: 256 << 10, work: 5_000_000 };
+const TIGHT_MEMORY: Resource = Resource::MemoryAndWork { bytes: 256 << 10, work: 5_000_000 };
 
 /// The allowed peak memory. Replies up to 2 MiB are not counted, and a transaction makes a few copies of them.
 const PEAK_BYTES_MAX: u64 = 16 << 20;
@@ -27,15 +27,17 @@ const RETAINED_MAX: i64 = 512 << 10;
 /// The number of random argument lists per command. An option such as `NX` may make the repeats do nothing.
 const SAMPLES_PER_COMMAND: usize = 4;
 
-/// How a call reaches its keys.
 #[derive(Clone, Copy, Debug)]
-enum Path {
+enum CallPath {
     Routed(Route),
     AtGateway,
 }
 
-const PATHS: [Path; 3] =
-    [Path::Routed(Route::Direct), Path::Routed(Route::CrossGroup(KEYS_MAX)), Path::AtGateway];
+const PATHS: [CallPath; 3] = [
+    CallPath::Routed(Route::Direct),
+    CallPath::Routed(Route::CrossGroup(KEYS_MAX)),
+    CallPath::AtGateway,
+];
 
 #[test]
 fn repeated_arguments_use_bounded_memory() {
@@ -75,12 +77,12 @@ fn repeat_command(of_row: &Request, random: &mut Rng) {
 fn valid_request(of_row: &Request, repeats: usize, random: &mut Rng) -> Request {
     let draw = |seed, repeats, form| {
         let (row, mut random) = (of_row.sample.command, Rng::with_seed(seed));
-        let sample = Sample::generate_repeating(row, &groups::keys(), repeats, &mut random);
+        let sample = Sample::generate_repeating(row, &groups::key_names(), repeats, &mut random);
         Request::new(sample, form, &mut random)
     };
     let is_valid = |&seed: &u64| {
         let request = draw(seed, 2, of_row.form);
-        let mut groups = prepare(&request, ClusterVersion::NEWEST, PATHS[0]);
+        let mut groups = populated_groups(&request, ClusterVersion::NEWEST, PATHS[0]);
         request.send(&mut groups, Route::Direct).is_some_and(|reply| !request.is_error(&reply))
     };
     let seed =
@@ -88,28 +90,28 @@ fn valid_request(of_row: &Request, repeats: usize, random: &mut Rng) -> Request 
     draw(seed.unwrap_or_default(), repeats, of_row.form)
 }
 
-fn prepare(request: &Request, version: ClusterVersion, way: Path) -> Groups {
-    let is_direct = matches!(way, Path::Routed(Route::Direct));
+fn populated_groups(request: &Request, version: ClusterVersion, way: CallPath) -> Groups {
+    let is_direct = matches!(way, CallPath::Routed(Route::Direct));
     let mut groups = Groups::with_version(version, !is_direct, false);
     for key in 0..request.key_count() {
-        groups.fill(key, Setup::Populated, request.sample.content, false);
+        groups.set_up_key(key, Setup::Populated, request.sample.content, false);
     }
     groups.advance_clock();
     groups
 }
 
-fn check_memory_use(request: &Request, version: ClusterVersion, way: Path) {
+fn check_memory_use(request: &Request, version: ClusterVersion, way: CallPath) {
     let words = &request.sample.words;
     let _named =
         PrintOnPanic((version, way, &words[..words.len().min(12)], request.sample.content));
-    let mut groups = prepare(request, version, way);
+    let mut groups = populated_groups(request, version, way);
     let before = groups.memory_bytes().cast_signed();
-    groups.shortage = Some(TIGHT_MEMORY);
+    groups.exhausted = Some(TIGHT_MEMORY);
     let heap = allocation_counter::measure(|| {
         match way {
-            Path::Routed(route) => _ = request.send(&mut groups, route),
-            Path::AtGateway => {
-                let call = request.call(&groups, 0);
+            CallPath::Routed(route) => _ = request.send(&mut groups, route),
+            CallPath::AtGateway => {
+                let call = request.encode_call(&groups, 0);
                 run_at_gateway(&mut groups, call);
             }
         }

@@ -6,10 +6,10 @@ use sunstar_base::call::call_of;
 use sunstar_commands::{Flags, Id};
 use sunstar_generator::KEYS_MAX;
 
-use super::gateway::{Form, Request, Route, block};
+use super::gateway::{Form, Request, Route, send_block_step};
 use super::groups::{Groups, KEYS, SLOTS, Setup};
-use super::{Disturbance, Outcome, PrintOnPanic, for_each_command, states_of};
-use crate::Notice;
+use super::{InjectedFault, Outcome, PrintOnPanic, for_each_command, key_states};
+use crate::WaitNotice;
 
 #[test]
 fn a_waiter_takes_its_element_once_or_leaves_it() {
@@ -22,7 +22,7 @@ fn check_all_states(request: &Request, random: &mut Rng) {
     if !request.is_blocking() {
         return;
     }
-    for disturbance in states_of(request, random).into_iter().filter_map(|state| state.1) {
+    for disturbance in key_states(request, random).into_iter().filter_map(|state| state.1) {
         for step in ["RENEW", "CANCEL", "RETURN"] {
             for is_early in [false, true] {
                 check(request, random.usize(..request.key_count()), disturbance, is_early, step);
@@ -32,8 +32,8 @@ fn check_all_states(request: &Request, random: &mut Rng) {
 }
 
 /// Creates groups with empty keys. For `XREADGROUP`, creates the group and consumer, which a cancelled wait would leave.
-fn prepare(request: &Request) -> Groups {
-    let mut groups = request.prepare(Route::Direct, [Setup::Absent; KEYS_MAX]);
+fn set_up_groups(request: &Request) -> Groups {
+    let mut groups = request.set_up_groups(Route::Direct, [Setup::Absent; KEYS_MAX]);
     if let (Id::XREADGROUP, [_, _, group, consumer, ..]) =
         (request.sample.command.id, &request.sample.words[..])
     {
@@ -47,12 +47,12 @@ fn prepare(request: &Request) -> Groups {
 }
 
 /// Blocks a client, pushes to `key`, and sends `step`. The fault begins before the push if `is_early`, otherwise after.
-fn check(request: &Request, key: usize, disturbance: Disturbance, is_early: bool, step: &str) {
+fn check(request: &Request, key: usize, disturbance: InjectedFault, is_early: bool, step: &str) {
     let _named = PrintOnPanic((key, disturbance, is_early, step));
-    let [mut groups, mut undisturbed] = [(); 2].map(|()| prepare(request));
-    let call = request.call(&groups, 0);
-    let is_waiting = |reply: &[u8]| Notice::read(reply).is_some();
-    if !is_waiting(&block(&mut groups, "START", &call).unwrap()) {
+    let [mut groups, mut undisturbed] = [(); 2].map(|()| set_up_groups(request));
+    let call = request.encode_call(&groups, 0);
+    let is_waiting = |reply: &[u8]| WaitNotice::read(reply).is_some();
+    if !is_waiting(&send_block_step(&mut groups, "START", &call).unwrap()) {
         // Only a stream read may reply at once: one without `BLOCK`, or one of pending entries.
         return assert!(matches!(request.sample.command.id, Id::Stream(_)));
     }
@@ -69,11 +69,13 @@ fn check(request: &Request, key: usize, disturbance: Disturbance, is_early: bool
     if !is_early {
         disturbance.inject(&mut groups);
     }
-    let first = block(&mut groups, step, &call).filter(|it| it[0] != b'-' && !is_waiting(it));
+    let first =
+        send_block_step(&mut groups, step, &call).filter(|it| it[0] != b'-' && !is_waiting(it));
     groups.clear_faults();
-    let mut reply = first.or_else(|| block(&mut groups, step, &call)).expect("it stays refused");
+    let mut reply =
+        first.or_else(|| send_block_step(&mut groups, step, &call)).expect("it stays refused");
     if is_waiting(&reply) {
-        reply = block(&mut groups, "CANCEL", &call).unwrap();
+        reply = send_block_step(&mut groups, "CANCEL", &call).unwrap();
         let found = request.send(&mut undisturbed, Route::Direct).unwrap();
         assert_eq!(found, b"_\r\n", "it waits although there is an element");
     }

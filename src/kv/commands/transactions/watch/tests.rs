@@ -8,16 +8,14 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, Wal
 
 use crate::{Command, Machine, Operation, Position, Restorer, Status};
 
-fn slot() -> Slot {
+fn test_slot() -> Slot {
     Slot::of_key(b"{t}")
 }
 
-/// One group's replica.
 struct TestGroup {
     machine: Machine,
     session: SessionId,
     sequence: u64,
-    /// The number of commands applied so far in the current log entry.
     position_in_entry: u32,
 }
 
@@ -42,16 +40,15 @@ impl TestGroup {
         let place = Position { index: self.machine.applied().0, position: self.position_in_entry };
         self.position_in_entry += 1;
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
-        let operation = Operation::Call { slot: slot(), call: &call };
+        let operation = Operation::Call { slot: test_slot(), call: &call };
         let answer = batch.apply(place, Some(Command { sequence, operation }));
         assert_eq!(answer.status, Status::Ok);
         answer.reply.expect("a call has a reply").to_vec()
     }
 
-    /// Reads the version tokens of `keys` with `VERSION`.
     fn read_versions(&self, keys: &[String]) -> Vec<Option<String>> {
         let call = call_of(std::iter::once("VERSION").chain(keys.iter().map(String::as_str)));
-        let (status, reply) = self.machine.call(slot(), &call).expect("served");
+        let (status, reply) = self.machine.call(test_slot(), &call).expect("served");
         assert_eq!(status, Status::Ok);
         parse_tokens(&reply)
     }
@@ -151,7 +148,6 @@ impl RedisModel {
     }
 }
 
-/// A client that watches keys.
 struct Watcher {
     /// The watched keys with their version tokens; `None` for a missing key that still needs a `WATCH` call.
     keys: Vec<(String, Option<String>)>,
@@ -178,10 +174,9 @@ impl Watcher {
 struct WatchSimulation {
     rng: fastrand::Rng,
     groups: [TestGroup; 2],
-    /// The index of the group that owns the slot.
     owner: usize,
     now: u64,
-    redis: RedisModel,
+    redis_model: RedisModel,
     watchers: Vec<Watcher>,
     /// The counts of transactions that committed, that aborted, and that aborted although nothing had changed.
     outcome_counts: [usize; 3],
@@ -195,13 +190,13 @@ impl WatchSimulation {
             groups,
             owner: 0,
             now: 1_000,
-            redis: RedisModel::default(),
+            redis_model: RedisModel::default(),
             watchers: Vec::new(),
             outcome_counts: [0; 3],
         }
     }
 
-    fn key(&mut self) -> String {
+    fn random_key(&mut self) -> String {
         format!("{{t}}{}", self.rng.u8(..4))
     }
 
@@ -224,11 +219,11 @@ impl WatchSimulation {
     }
 
     fn start_watcher(&mut self) {
-        let keys: BTreeSet<String> = (0..self.rng.usize(1..4)).map(|_| self.key()).collect();
+        let keys: BTreeSet<String> = (0..self.rng.usize(1..4)).map(|_| self.random_key()).collect();
         let keys: Vec<String> = keys.into_iter().collect();
         let signs = self.groups[self.owner].read_versions(&keys);
         for (key, sign) in keys.iter().zip(&signs) {
-            assert!(sign.is_some() || !self.redis.0.contains_key(key), "{key} is there");
+            assert!(sign.is_some() || !self.redis_model.0.contains_key(key), "{key} is there");
         }
         let keys = keys.into_iter().zip(signs).collect();
         self.watchers.push(Watcher { keys, is_touched: false, changed_before_watch: false });
@@ -237,7 +232,7 @@ impl WatchSimulation {
     fn apply_random_entry(&mut self) {
         self.now += self.rng.u64(..20);
         // Expire the model's keys at the new log time, which both groups share.
-        let due = self.redis.expire(self.now);
+        let due = self.redis_model.expire(self.now);
         self.touch(&due);
         // Both groups begin an entry, so that their logs stay about equally long.
         self.groups.iter_mut().for_each(|group| group.begin_entry(self.now));
@@ -258,7 +253,8 @@ impl WatchSimulation {
     }
 
     fn command(&mut self) {
-        let (key, other, number) = (self.key(), self.key(), self.rng.u8(1..24).to_string());
+        let (key, other, number) =
+            (self.random_key(), self.random_key(), self.rng.u8(1..24).to_string());
         let (key, other, number) = (&key[..], &other[..], &number[..]);
         let bit = if self.rng.bool() { "1" } else { "0" };
         let words: &[&str] = match self.rng.u8(..20) {
@@ -280,7 +276,7 @@ impl WatchSimulation {
             _ => &["DEL", key],
         };
         self.groups[self.owner].call(words);
-        let touched = self.redis.call(words, self.now);
+        let touched = self.redis_model.call(words, self.now);
         self.touch(&touched);
     }
 
@@ -319,14 +315,13 @@ impl WatchSimulation {
         self.groups[self.owner].call(&std::iter::once("UNWATCH").chain(signs).collect::<Vec<_>>());
     }
 
-    /// Migrates the slot to the other group.
     fn move_slot(&mut self) {
         let [one, other] = &mut self.groups;
         let (source, target) = if self.owner == 0 { (one, other) } else { (other, one) };
         target.begin_entry(self.now);
-        let since = target.machine.begin_import(slot()).expect("absent");
-        let first = source.machine.export(slot()).expect("served");
-        let mut pieces = first.contents(since);
+        let since = target.machine.begin_import(test_slot()).expect("absent");
+        let first = source.machine.export(test_slot()).expect("served");
+        let mut pieces = first.all_chunks(since);
         while let Some(piece) = pieces.next_piece(50) {
             target.begin_entry(self.now);
             target.machine.import_chunk(&piece).expect("the next one");
@@ -336,19 +331,19 @@ impl WatchSimulation {
         let key = format!("{{t}}{}", self.rng.u8(..4));
         for words in [&["DEL", &key[..]][..], &["SET", &key, "1"]] {
             source.call(words);
-            let touched = self.redis.call(words, self.now);
+            let touched = self.redis_model.call(words, self.now);
             self.watchers.iter_mut().for_each(|watcher| watcher.record_changes(&touched));
         }
-        let frozen = source.machine.freeze_slot(slot()).expect("served");
-        let last = source.machine.export(slot()).expect("frozen");
-        let mut pieces = last.changes_since(&first, since, pieces.number());
+        let frozen = source.machine.freeze_slot(test_slot()).expect("served");
+        let last = source.machine.export(test_slot()).expect("frozen");
+        let mut pieces = last.changes_since(&first, since, pieces.sequence());
         while let Some(piece) = pieces.next_piece(50) {
             target.begin_entry(self.now);
             target.machine.import_chunk(&piece).expect("the next one");
         }
         target.begin_entry(self.now);
-        target.machine.serve_slot(slot(), since).expect("it has arrived");
-        source.machine.drop_slot(slot(), frozen).expect("frozen");
+        target.machine.serve_slot(test_slot(), since).expect("it has arrived");
+        source.machine.drop_slot(test_slot(), frozen).expect("frozen");
         self.owner = 1 - self.owner;
     }
 }
@@ -367,7 +362,7 @@ fn transactions_fail_when_those_of_redis_do() {
                 world.watch_missing_keys(last);
             }
         }
-        assert_eq!(world.groups[world.owner].machine.tables().markers(), 0, "seed {seed}");
+        assert_eq!(world.groups[world.owner].machine.tables().marker_count(), 0, "seed {seed}");
         let machine = &world.groups[world.owner].machine;
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash(), "seed {seed}");
         told.iter_mut().zip(world.outcome_counts).for_each(|(all, own)| *all += own);
@@ -385,15 +380,19 @@ fn watch_mark_lasts_while_referenced_up_to_a_day() {
         let signs = parse_tokens(&group.call(&["WATCH", "{t}a"]));
         signs.into_iter().next().flatten().expect("a sign")
     };
-    let marks = |group: &TestGroup| group.machine.tables().markers();
+    let marks = |group: &TestGroup| group.machine.tables().marker_count();
     let first = watch(&mut group, 1_000);
     assert_eq!(watch(&mut group, 1_000), first, "both rely on one");
-    assert_eq!((group.machine.keys(), group.machine.records()), (0, 0), "a mark is neither");
+    assert_eq!(
+        (group.machine.key_count(), group.machine.once_count()),
+        (0, 0),
+        "a mark is neither"
+    );
     assert_eq!(group.call(&["UNWATCH", "{t}a", &first]), b"+OK\r\n");
     assert_eq!(group.call(&["UNWATCH", "{t}a", "7.0"]), b"+OK\r\n");
     assert_eq!(marks(&group), 1);
     assert_eq!(group.call(&["EXEC", "1", "{t}a", &first]), b"*0\r\n");
-    assert_eq!((marks(&group), group.machine.tables().bytes()), (0, 0), "nobody relies on it");
+    assert_eq!((marks(&group), group.machine.tables().memory()), (0, 0), "nobody relies on it");
     let second = watch(&mut group, 2_000);
     assert_ne!(second, first);
     group.begin_entry(1_999 + DAY);
@@ -418,6 +417,6 @@ fn a_read_goes_by_a_new_version_before_the_next_entry() {
     let mut machine = Machine::with_version(ClusterVersion::FIRST, GroupId(7), &SlotSet::full());
     machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
     machine.raise_version(ClusterVersion::SECOND);
-    let (_, reply) = machine.call(slot(), &call_of(["VERSION", "{t}a"])).expect("served");
+    let (_, reply) = machine.call(test_slot(), &call_of(["VERSION", "{t}a"])).expect("served");
     assert_eq!(reply, b"*1\r\n_\r\n", "an absent key has no sign until it is marked");
 }

@@ -1,18 +1,18 @@
-//! Damage to the log or the marker is reported by the file's name, and changes nothing.
+//! Tests that damage to the log or the marker file is reported with the file's name, and that no file is modified.
 
 use super::*;
 
 /// Returns the files of a closed storage whose log needs segments 0, 1 and 2.
 async fn intact_files() -> Files {
     let directory = temp_dir();
-    let storage = open(directory.path()).await;
+    let storage = open_storage(directory.path()).await;
     write(&storage, GROUP, [RESET]).await;
     for index in 1..=15 {
         write(&storage, GROUP, [entry(1, index, 7_000)]).await;
     }
-    close(storage).await;
+    close_storage(storage).await;
     let mut image = read_files(directory.path());
-    assert!(batches(&image["segment-2.log"]).len() > 1);
+    assert!(batch_offsets(&image["segment-2.log"]).len() > 1);
     // A failed open must not even remove this temporary file.
     image.insert("snapshot-1-0.snap.tmp".to_owned(), vec![1]);
     image
@@ -38,7 +38,8 @@ fn detects_a_flipped_byte_in_any_header_or_batch() {
         let sound = intact_files().await;
         for file in SEGMENT_FILES {
             let bytes = &sound[file];
-            let in_batches = batches(bytes).into_iter().flat_map(|at| [at, at + 20, at + 5_000]);
+            let in_batches =
+                batch_offsets(bytes).into_iter().flat_map(|at| [at, at + 20, at + 5_000]);
             for at in [0, 8, 30].into_iter().chain(in_batches) {
                 // Skip zeros past the batch header, because they are the padding of a short batch.
                 if at % 4096 < 64 || bytes.get(at).is_some_and(|&byte| byte != 0) {
@@ -69,7 +70,7 @@ fn detects_a_missing_truncated_or_blank_segment() {
 #[test]
 fn detects_a_missing_newest_segment_after_a_crash() {
     in_directory(async |path| {
-        let storage = open(path).await;
+        let storage = open_storage(path).await;
         write(&storage, GROUP, [RESET]).await;
         write(&storage, GROUP, (1..=5).map(|index| entry(1, index, 15_000))).await;
         drop(storage);
@@ -107,7 +108,7 @@ fn a_missing_or_damaged_end_mark_is_rewritten() {
         for harmed in [None, Some(&mark[..20]), Some(&[7; 8192][..])] {
             sound.extend(harmed.map(|bytes| ("log-end".to_owned(), bytes.to_vec())));
             let directory = restore_files(&sound);
-            close(open(directory.path()).await).await;
+            close_storage(open_storage(directory.path()).await).await;
             let anew = &read_files(directory.path())["log-end"];
             assert_eq!(anew.len(), mark.len());
             assert!(anew.chunks(4096).all(|slot| mark.chunks(4096).any(|it| it == slot)));

@@ -15,7 +15,7 @@ async fn assert_unusable(path: &Path, node: NodeId, cause: &str) {
 
 async fn new_storage_files() -> Files {
     let directory = temp_dir();
-    close(open(directory.path()).await).await;
+    close_storage(open_storage(directory.path()).await).await;
     read_files(directory.path())
 }
 
@@ -24,12 +24,12 @@ fn a_directory_is_created_and_serves_one_host_of_one_node() {
     let parent = temp_dir();
     let path = parent.path().join("a/b");
     run(async {
-        let storage = open(&path).await;
+        let storage = open_storage(&path).await;
         assert_unusable(&path, NODE, "another host is using it").await;
-        close(storage).await;
+        close_storage(storage).await;
         assert_unusable(&path, NodeId(4), "belongs to node 3, and this host is node 4").await;
         assert_unusable(&path.join("raft-host"), NODE, "not a directory").await;
-        close(open(&path).await).await;
+        close_storage(open_storage(&path).await).await;
     });
 }
 
@@ -38,10 +38,10 @@ fn a_storage_that_is_dropped_with_its_executor_frees_the_directory() {
     let directory = temp_dir();
     for index in 1..4 {
         run(async {
-            let storage = open(directory.path()).await;
+            let storage = open_storage(directory.path()).await;
             let start = (index == 1).then_some(RESET);
             write(&storage, GROUP, start.into_iter().chain([entry(1, index, 9)])).await;
-            assert_eq!(read(&storage, GROUP).await.unwrap().entries.len() as u64, index);
+            assert_eq!(read_log(&storage, GROUP).await.unwrap().entries.len() as u64, index);
         });
     }
 }
@@ -56,7 +56,7 @@ fn a_directory_with_other_files_is_refused_and_left_alone() {
     }
     let directory = temp_dir();
     fs::create_dir(directory.path().join("lost+found")).unwrap();
-    run(async { close(open(directory.path()).await).await });
+    run(async { close_storage(open_storage(directory.path()).await).await });
 }
 
 /// Edits the text of the marker file, and recomputes its checksum.
@@ -109,15 +109,15 @@ fn a_first_start_can_be_interrupted_at_each_step() {
         for files in steps {
             let files = files.iter().map(|&(name, bytes)| (name.to_owned(), bytes.to_vec()));
             let directory = restore_files(&files.collect());
-            close(open(directory.path()).await).await;
+            close_storage(open_storage(directory.path()).await).await;
             assert!(read_files(directory.path()).keys().eq([
                 "log-end",
                 "raft-host",
                 "segment-0.log"
             ]));
-            let storage = open(directory.path()).await;
+            let storage = open_storage(directory.path()).await;
             write(&storage, GROUP, [RESET]).await;
-            close(storage).await;
+            close_storage(storage).await;
             fs::remove_file(directory.path().join("segment-0.log")).unwrap();
             assert_damaged(try_open(directory.path()).await, "segment-0.log");
         }

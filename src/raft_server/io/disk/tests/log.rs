@@ -15,11 +15,11 @@ fn one_write_of_maximal_entries_can_span_segments() {
     run(async {
         let storage = DiskStorage::open(directory.path(), NODE).await.unwrap();
         write(&storage, GROUP, records.clone()).await;
-        close(storage).await;
+        close_storage(storage).await;
         // Reopening with other options works, because the marker file stores the segment size.
-        let storage = open(directory.path()).await;
-        assert!(read(&storage, GROUP).await == replay(records));
-        close(storage).await;
+        let storage = open_storage(directory.path()).await;
+        assert!(read_log(&storage, GROUP).await == replay(records));
+        close_storage(storage).await;
     });
 }
 
@@ -29,7 +29,7 @@ fn records_too_large_for_a_segment_are_an_error() {
     for records in [vec![(GROUP, RESET), (GROUP, entry(1, 1, 60_000))], many] {
         let directory = temp_dir();
         run(async {
-            let storage = open(directory.path()).await;
+            let storage = open_storage(directory.path()).await;
             let error = storage.write(records).await.unwrap_err();
             assert!(error.to_string().contains("too large, or there are too many"), "{error}");
             storage.close().await.unwrap_err();
@@ -51,7 +51,7 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
             let options = Options { segment_bytes: 68 << 10, ..SMALL_OPTIONS };
             let storage = DiskStorage::open_with(path, NODE, options).await.unwrap();
             write(&storage, GROUP, part.to_vec()).await;
-            close(storage).await;
+            close_storage(storage).await;
             images.push(read_files(path));
         }
         let (mut kept, mut states) = (durable, 0);
@@ -60,16 +60,16 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
             let mut torn = images[0].clone();
             torn.get_mut("segment-0.log").unwrap()[..cut].copy_from_slice(&written[..cut]);
             let torn = restore_files(&torn);
-            let storage = open(torn.path()).await;
-            let found = read(&storage, GROUP).await;
+            let storage = open_storage(torn.path()).await;
+            let found = read_log(&storage, GROUP).await;
             let count = (kept..=records.len()).find(|&it| replay(records[..it].to_vec()) == found);
             let count = count.unwrap_or_else(|| panic!("cut at {cut}: {found:?} is no prefix"));
             (states, kept) = (states + usize::from(count > kept), count);
             write(&storage, GroupId(1), [RESET]).await;
-            close(storage).await;
-            let storage = open(torn.path()).await;
-            assert_eq!(read(&storage, GROUP).await, found, "cut at {cut}");
-            close(storage).await;
+            close_storage(storage).await;
+            let storage = open_storage(torn.path()).await;
+            assert_eq!(read_log(&storage, GROUP).await, found, "cut at {cut}");
+            close_storage(storage).await;
         }
         assert_eq!(kept, records.len());
         assert!(states >= 3, "{states} batches");
@@ -79,13 +79,13 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
 #[test]
 fn a_dropped_write_is_finished_before_the_storage_closes() {
     in_directory(async |path| {
-        let storage = open(path).await;
+        let storage = open_storage(path).await;
         let records = vec![(GROUP, RESET), (GROUP, entry(1, 1, 9))];
         assert!(poll_once(storage.write(records)).await.is_none());
-        close(storage).await;
-        let storage = open(path).await;
-        assert_eq!(read(&storage, GROUP).await, replay([RESET, entry(1, 1, 9)]));
-        close(storage).await;
+        close_storage(storage).await;
+        let storage = open_storage(path).await;
+        assert_eq!(read_log(&storage, GROUP).await, replay([RESET, entry(1, 1, 9)]));
+        close_storage(storage).await;
     });
 }
 
@@ -104,12 +104,12 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
             storage.write(records).await.unwrap();
             assert!(count_segments(directory.path()) <= 16, "after {index} writes");
         }
-        close(storage).await;
-        let storage = open(directory.path()).await;
+        close_storage(storage).await;
+        let storage = open_storage(directory.path()).await;
         for quiet in 1..=1_000 {
-            assert_eq!(read(&storage, GroupId(quiet)).await, replay([RESET, entry(1, 1, 50)]));
+            assert_eq!(read_log(&storage, GroupId(quiet)).await, replay([RESET, entry(1, 1, 50)]));
         }
-        close(storage).await;
+        close_storage(storage).await;
     });
 }
 
@@ -118,14 +118,14 @@ fn removed_logs_do_not_accumulate_in_preambles() {
     in_directory(async |path| {
         // A segment's preamble has room for fewer than 800 logs.
         for life in 0..2 {
-            let storage = open(path).await;
+            let storage = open_storage(path).await;
             for round in life * 15..(life + 1) * 15 {
                 let logs = (round * 100..(round + 1) * 100).map(GroupId);
                 storage.write(logs.clone().map(|log| (log, RESET)).collect()).await.unwrap();
                 storage.write(logs.map(|log| (log, Record::Remove)).collect()).await.unwrap();
-                assert_eq!(read(&storage, GroupId(round * 50)).await, None);
+                assert_eq!(read_log(&storage, GroupId(round * 50)).await, None);
             }
-            close(storage).await;
+            close_storage(storage).await;
         }
     });
 }
@@ -140,31 +140,31 @@ async fn grow_log(storage: &DiskStorage, path: &Path) {
 #[test]
 fn an_idle_log_deletes_its_surplus_spares() {
     in_directory(async |path| {
-        let storage = open(path).await;
+        let storage = open_storage(path).await;
         grow_log(&storage, path).await;
-        close(storage).await;
-        // Reopen the storage, so that no closing batch is pending at the time of the trim.
-        let storage = open(path).await;
+        close_storage(storage).await;
+        // Reopen the storage, so that the empty batch that an idle log writes is not pending at the time of the trim.
+        let storage = open_storage(path).await;
         write(&storage, GROUP, [Record::Trim(Index(100))]).await;
-        close(storage).await;
+        close_storage(storage).await;
         assert!(count_segments(path) <= 6, "{:?}", file_names(path));
-        close(open(path).await).await;
+        close_storage(open_storage(path).await).await;
     });
 }
 
 #[test]
 fn a_busy_log_deletes_spares_that_it_does_not_need() {
     in_directory(async |path| {
-        let storage = open(path).await;
+        let storage = open_storage(path).await;
         grow_log(&storage, path).await;
         for index in 101..500 {
             write(&storage, GROUP, [entry(1, index, 15_000), Record::Trim(Index(index))]).await;
         }
         drop(storage);
         // Reopening waits for the lock, which is released only after the spare files are deleted.
-        let storage = open(path).await;
+        let storage = open_storage(path).await;
         assert!(count_segments(path) <= 8, "{:?}", file_names(path));
-        close(storage).await;
+        close_storage(storage).await;
     });
 }
 
@@ -177,14 +177,14 @@ fn an_idle_log_writes_its_closing_batch() {
         let options = Options { idle_delay: POLL_INTERVAL, is_direct: false, ..SMALL_OPTIONS };
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
         write(&storage, GROUP, [RESET, entry(1, 1, 3_000)]).await;
-        while batches(&fs::read(&path).unwrap()).len() < 3 {
+        while batch_offsets(&fs::read(&path).unwrap()).len() < 3 {
             crate::io::timers::sleep(POLL_INTERVAL).await;
         }
-        // The journal answers only after the closing batch is complete.
-        read(&storage, GROUP).await;
+        // The journal answers only after it has finished writing the idle log's final empty batch.
+        read_log(&storage, GROUP).await;
         drop(storage);
         let mut bytes = fs::read(&path).unwrap();
-        let last = batches(&bytes)[1];
+        let last = batch_offsets(&bytes)[1];
         bytes[last + 1024..][..512].fill(0);
         fs::write(&path, bytes).unwrap();
         assert_damaged(try_open(directory.path()).await, "segment-0.log");
@@ -196,7 +196,7 @@ fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
     let directory = temp_dir();
     let obstacle = directory.path().join("segment-1.log.tmp");
     run(async {
-        let storage = open(directory.path()).await;
+        let storage = open_storage(directory.path()).await;
         fs::create_dir(&obstacle).unwrap();
         let mut records = vec![RESET];
         write(&storage, GROUP, [RESET]).await;
@@ -211,9 +211,9 @@ fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
         storage.write(vec![(GROUP, Record::Remove)]).await.unwrap_err();
         storage.close().await.unwrap_err();
         fs::remove_dir(&obstacle).unwrap();
-        let storage = open(directory.path()).await;
-        assert_eq!(read(&storage, GROUP).await, replay(records));
-        close(storage).await;
+        let storage = open_storage(directory.path()).await;
+        assert_eq!(read_log(&storage, GROUP).await, replay(records));
+        close_storage(storage).await;
     });
 }
 
@@ -231,7 +231,7 @@ fn the_segment_is_open_for_durable_writes() {
             let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
             let flags = i32::from_str_radix(flags.trim(), 8).unwrap();
             assert_eq!(flags & libc::O_SYNC, libc::O_DSYNC, "{flags:o}");
-            close(storage).await;
+            close_storage(storage).await;
         });
     }
 }

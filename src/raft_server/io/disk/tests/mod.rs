@@ -22,12 +22,12 @@ use crate::parts::{Record, SnapshotReader, SnapshotWriter, Storage, StorageError
 const NODE: NodeId = NodeId(3);
 const GROUP: GroupId = GroupId(7);
 const RESET: Record = Record::Reset { index: Index::ZERO, term: Term::ZERO };
-const NEVER: Duration = Duration::from_hours(1);
-/// Options with small segments, no idle closing batch, and a long wait for a dropped storage's lock.
+const LONG_TIMEOUT: Duration = Duration::from_hours(1);
+/// Options with small segments, no extra batch written when idle, and a long timeout for the directory lock.
 const SMALL_OPTIONS: Options = Options {
     segment_bytes: 64 << 10,
-    idle_delay: NEVER,
-    lock_timeout: NEVER,
+    idle_delay: LONG_TIMEOUT,
+    lock_timeout: LONG_TIMEOUT,
     is_direct: true,
     check_room: |_| Ok(()),
 };
@@ -37,7 +37,7 @@ type Files = BTreeMap<String, Vec<u8>>;
 
 fn run<T>(future: impl Future<Output = T>) -> T {
     // Disable preemption, because glommio parks forever if a time slice ends before its first task has run.
-    let builder = glommio::LocalExecutorBuilder::default().io_memory(0).preempt_timer(NEVER);
+    let builder = glommio::LocalExecutorBuilder::default().io_memory(0).preempt_timer(LONG_TIMEOUT);
     match builder.make() {
         Ok(executor) => executor.run(future),
         Err(_) => crate::IoBackend::Epoll.run(future).expect("an executor"),
@@ -57,11 +57,11 @@ async fn try_open(path: &Path) -> Result<DiskStorage, StorageError> {
     DiskStorage::open_with(path, NODE, SMALL_OPTIONS).await
 }
 
-async fn open(path: &Path) -> DiskStorage {
+async fn open_storage(path: &Path) -> DiskStorage {
     try_open(path).await.expect("the storage opens")
 }
 
-async fn close(storage: DiskStorage) {
+async fn close_storage(storage: DiskStorage) {
     storage.close().await.expect("the storage closes");
 }
 
@@ -70,7 +70,7 @@ async fn write(storage: &DiskStorage, log: GroupId, records: impl IntoIterator<I
     storage.write(records).await.expect("the write succeeds");
 }
 
-async fn read(storage: &DiskStorage, log: GroupId) -> Option<StoredLog> {
+async fn read_log(storage: &DiskStorage, log: GroupId) -> Option<StoredLog> {
     storage.read_log(log).await.expect("the log is read")
 }
 
@@ -101,8 +101,7 @@ async fn save_snapshot(storage: &DiskStorage, group: GroupId, chunks: &[Vec<u8>]
     writer.commit().await.expect("the snapshot is committed");
 }
 
-/// Reads a snapshot's chunks until the end or the first error.
-async fn drain(mut reader: impl SnapshotReader) -> (Vec<Vec<u8>>, Result<(), StorageError>) {
+async fn read_all(mut reader: impl SnapshotReader) -> (Vec<Vec<u8>>, Result<(), StorageError>) {
     let mut chunks = Vec::new();
     loop {
         match reader.read().await {
@@ -117,7 +116,7 @@ async fn drain(mut reader: impl SnapshotReader) -> (Vec<Vec<u8>>, Result<(), Sto
 }
 
 async fn load_snapshot(storage: &DiskStorage, group: GroupId) -> Option<Vec<Vec<u8>>> {
-    let (chunks, end) = drain(storage.open_snapshot(group).await.expect("it opens")?).await;
+    let (chunks, end) = read_all(storage.open_snapshot(group).await.expect("it opens")?).await;
     end.expect("the snapshot is whole");
     Some(chunks)
 }
@@ -145,8 +144,7 @@ fn restore_files(image: &Files) -> TempDir {
     directory
 }
 
-/// The offsets of a segment's batches.
-fn batches(segment: &[u8]) -> Vec<usize> {
+fn batch_offsets(segment: &[u8]) -> Vec<usize> {
     let blocks = (0..segment.len()).step_by(sunstar_wal::BLOCK);
     blocks.filter(|&offset| segment[offset..].starts_with(b"SBAT")).collect()
 }

@@ -1,18 +1,17 @@
-//! Random writes against `StoredLog::apply`, with restarts, recycled segments and copies.
+//! Checks random writes against `StoredLog::apply`, with restarts, recycled segments and rewritten entries.
 
 use fastrand::Rng;
 use sunstar_raft::{Doubt, HardState};
 
 use super::*;
 
-const LOGS: u32 = 6;
-const WRITES: usize = 700;
+const LOG_COUNT: u32 = 6;
+const WRITE_COUNT: usize = 700;
 
 #[derive(Default)]
 struct Model {
-    stored: Option<StoredLog>,
+    expected_log: Option<StoredLog>,
     term: u64,
-    /// The last index that the snapshot covers.
     snapshot_index: u64,
     last_index: u64,
     /// Whether the trim has been repeated since the last start.
@@ -24,7 +23,7 @@ impl Model {
     fn step(&mut self, random: &mut Rng) -> Vec<Record> {
         let doubts = [None, Some(Doubt::Entries), Some(Doubt::Votes), Some(Doubt::Blank)];
         let doubt = Record::Doubt(doubts[random.usize(..doubts.len())]);
-        if self.stored.is_none() {
+        if self.expected_log.is_none() {
             *self = Self { has_repeated_trim: true, ..Self::default() };
             let start = [RESET, Record::HardState(HardState::default()), doubt];
             return match random.usize(..=start.len()) {
@@ -70,29 +69,30 @@ impl Model {
             .collect()
     }
 
-    async fn check(&self, storage: &DiskStorage, log: GroupId) {
-        let mut found = read(storage, log).await;
+    async fn assert_matches_storage(&self, storage: &DiskStorage, log: GroupId) {
+        let mut found = read_log(storage, log).await;
         if let Some(StoredLog { entries, .. }) = &found {
             assert!(entries.is_sorted_by(|a, b| a.index.next() == b.index), "{log} has a gap");
             StoredLog::apply(&mut found, Record::Trim(Index(self.snapshot_index)));
         }
-        assert_eq!(found, self.stored, "{log}");
+        assert_eq!(found, self.expected_log, "{log}");
     }
 }
 
 async fn run_writes(path: &Path, seed: u64, options: Options) {
     println!("seed {seed}");
     let mut random = Rng::with_seed(seed);
-    let mut models: BTreeMap<_, _> = (0..LOGS).map(|it| (GroupId(it), Model::default())).collect();
+    let mut models: BTreeMap<_, _> =
+        (0..LOG_COUNT).map(|it| (GroupId(it), Model::default())).collect();
     let mut storage = DiskStorage::open_with(path, NODE, options).await.expect("it opens");
-    for _ in 0..WRITES {
+    for _ in 0..WRITE_COUNT {
         let mut records = Vec::new();
         for _ in 0..if random.u32(..100) == 0 { 200 } else { random.u32(1..4) } {
             // Each log is written half as often as the one before it.
-            let log = GroupId(random.u32(..).trailing_zeros().min(LOGS - 1));
+            let log = GroupId(random.u32(..).trailing_zeros().min(LOG_COUNT - 1));
             let model = models.get_mut(&log).expect("a model");
             for record in model.step(&mut random) {
-                StoredLog::apply(&mut model.stored, record.clone());
+                StoredLog::apply(&mut model.expected_log, record.clone());
                 records.push((log, record));
             }
         }
@@ -101,25 +101,25 @@ async fn run_writes(path: &Path, seed: u64, options: Options) {
             continue;
         }
         for (&log, model) in &models {
-            model.check(&storage, log).await;
+            model.assert_matches_storage(&storage, log).await;
         }
         if random.bool() {
-            close(storage).await;
+            close_storage(storage).await;
         } else {
             drop(storage);
         }
         storage = DiskStorage::open_with(path, NODE, options).await.expect("it opens again");
         for (&log, model) in &mut models {
             model.has_repeated_trim = false;
-            model.check(&storage, log).await;
+            model.assert_matches_storage(&storage, log).await;
         }
     }
     // Once the logs stop growing, segments that hold only obsolete entries must be released.
     for _ in 0..400 {
-        write(&storage, GroupId(LOGS), [RESET]).await;
+        write(&storage, GroupId(LOG_COUNT), [RESET]).await;
     }
-    close(storage).await;
-    let entries = models.values().flat_map(|it| &it.stored).flat_map(|it| &it.entries);
+    close_storage(storage).await;
+    let entries = models.values().flat_map(|it| &it.expected_log).flat_map(|it| &it.entries);
     let needed: usize = entries.map(Entry::cost).sum();
     let segments = count_segments(path);
     assert!(segments <= 12 + 3 * needed / (64 << 10), "{segments} segments for {needed} bytes");

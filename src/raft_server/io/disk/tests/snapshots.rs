@@ -5,7 +5,7 @@ use futures_lite::future::poll_once;
 use super::*;
 use crate::parts::CHUNK_BYTES_MAX;
 
-const FILE: &str = "snapshot-7.snap";
+const SNAPSHOT_FILE: &str = "snapshot-7.snap";
 
 fn large_chunks() -> Vec<Vec<u8>> {
     let lengths = [1, CHUNK_BYTES_MAX, CHUNK_BYTES_MAX - 1, 9, CHUNK_BYTES_MAX];
@@ -16,20 +16,20 @@ fn large_chunks() -> Vec<Vec<u8>> {
 fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
     let (directory, second) = (temp_dir(), vec![b"second".to_vec()]);
     run(async {
-        let storage = open(directory.path()).await;
+        let storage = open_storage(directory.path()).await;
         assert_eq!(load_snapshot(&storage, GROUP).await, None);
         storage.remove_snapshot(GROUP).await.unwrap();
         save_snapshot(&storage, GROUP, &large_chunks()).await;
         let reader = storage.open_snapshot(GROUP).await.unwrap().unwrap();
         save_snapshot(&storage, GROUP, &second).await;
-        let (chunks, end) = drain(reader).await;
+        let (chunks, end) = read_all(reader).await;
         assert!(chunks == large_chunks() && end.is_ok(), "{end:?}");
-        close(storage).await;
-        let storage = open(directory.path()).await;
+        close_storage(storage).await;
+        let storage = open_storage(directory.path()).await;
         assert_eq!(load_snapshot(&storage, GROUP).await, Some(second));
         storage.remove_snapshot(GROUP).await.unwrap();
         assert_eq!(load_snapshot(&storage, GROUP).await, None);
-        close(storage).await;
+        close_storage(storage).await;
     });
 }
 
@@ -37,7 +37,7 @@ fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
 fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
     let (directory, old) = (temp_dir(), vec![b"old".to_vec()]);
     run(async {
-        let storage = open(directory.path()).await;
+        let storage = open_storage(directory.path()).await;
         write(&storage, GROUP, [RESET]).await;
         save_snapshot(&storage, GROUP, &old).await;
         drop(poll_once(storage.create_snapshot(GROUP)).await);
@@ -52,35 +52,35 @@ fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
         drop(storage.create_snapshot(GROUP).await.unwrap());
         let mut reader = storage.open_snapshot(GROUP).await.unwrap().unwrap();
         let early = poll_once(reader.read()).await.map(|chunk| chunk.unwrap().unwrap());
-        let chunks: Vec<_> = early.into_iter().chain(drain(reader).await.0).collect();
+        let chunks: Vec<_> = early.into_iter().chain(read_all(reader).await.0).collect();
         assert_eq!(chunks, old);
-        close(storage).await;
+        close_storage(storage).await;
         assert_eq!(open_descriptors(directory.path()), [""; 0]);
         let files =
             read_files(directory.path()).into_keys().filter(|it| it.starts_with("snapshot"));
-        assert!(files.eq([FILE]));
+        assert!(files.eq([SNAPSHOT_FILE]));
     });
 }
 
 #[test]
 fn a_writer_that_outlives_its_storage_cannot_commit() {
     in_directory(async |path| {
-        let storage = open(path).await;
+        let storage = open_storage(path).await;
         let writer = storage.create_snapshot(GROUP).await.unwrap();
-        close(storage).await;
-        let storage = open(path).await;
+        close_storage(storage).await;
+        let storage = open_storage(path).await;
         writer.commit().await.unwrap_err();
         assert_eq!(load_snapshot(&storage, GROUP).await, None);
-        close(storage).await;
+        close_storage(storage).await;
     });
 }
 
 #[test]
 fn no_damaged_byte_is_returned() {
     let (directory, chunks) = (temp_dir(), [b"one".to_vec(), b"eight by".to_vec()]);
-    let path = directory.path().join(FILE);
+    let path = directory.path().join(SNAPSHOT_FILE);
     run(async {
-        let storage = open(directory.path()).await;
+        let storage = open_storage(directory.path()).await;
         save_snapshot(&storage, GroupId(8), &chunks).await;
         save_snapshot(&storage, GROUP, &chunks).await;
         let sound = fs::read(&path).unwrap();
@@ -92,30 +92,30 @@ fn no_damaged_byte_is_returned() {
         }
         for bytes in files {
             fs::write(&path, &bytes).unwrap();
-            let (found, end) = drain(storage.open_snapshot(GROUP).await.unwrap().unwrap()).await;
+            let (found, end) = read_all(storage.open_snapshot(GROUP).await.unwrap().unwrap()).await;
             assert!(chunks.starts_with(&found), "{found:?}");
-            assert_damaged(end, FILE);
+            assert_damaged(end, SNAPSHOT_FILE);
             assert_eq!(fs::read(&path).unwrap(), bytes);
         }
-        close(storage).await;
+        close_storage(storage).await;
     });
 }
 
 #[test]
 fn a_damaged_length_does_not_buffer_the_whole_file() {
     let directory = temp_dir();
-    let path = directory.path().join(FILE);
+    let path = directory.path().join(SNAPSHOT_FILE);
     run(async {
-        let storage = open(directory.path()).await;
+        let storage = open_storage(directory.path()).await;
         save_snapshot(&storage, GROUP, &large_chunks()).await;
         let mut bytes = fs::read(&path).unwrap();
-        // The highest byte of the first chunk's length, behind the header's 80 bytes.
+        // Corrupt the highest byte of the first chunk's length, which follows the 80-byte header.
         bytes[83] = 0x7f;
         fs::write(&path, bytes).unwrap();
-        let (_, end) = drain(storage.open_snapshot(GROUP).await.unwrap().unwrap()).await;
+        let (_, end) = read_all(storage.open_snapshot(GROUP).await.unwrap().unwrap()).await;
         let error = end.unwrap_err().to_string();
         assert!(error.contains("a chunk before offset 1572864 has no end"), "{error}");
-        close(storage).await;
+        close_storage(storage).await;
     });
 }
 
@@ -126,7 +126,7 @@ fn spilled_entries_are_readable_from_an_unlinked_file() {
     let entries =
         replay((5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes))).unwrap().entries;
     run(async {
-        let storage = open(directory.path()).await;
+        let storage = open_storage(directory.path()).await;
         let spill = storage.spill(entries.clone()).await.unwrap().unwrap();
         for (at, count) in [3, 2, 1, 3, 2, 1, 1].into_iter().enumerate() {
             assert!(
@@ -136,6 +136,6 @@ fn spilled_entries_are_readable_from_an_unlinked_file() {
         }
         let mut names = fs::read_dir(directory.path()).unwrap().map(|it| it.unwrap().file_name());
         assert!(!names.any(|name| name.to_string_lossy().starts_with("snapshot")));
-        close(storage).await;
+        close_storage(storage).await;
     });
 }

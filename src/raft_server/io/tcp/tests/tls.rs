@@ -12,13 +12,13 @@ use crate::IoBackend;
 
 const LOOPBACK: &[&str] = &["127.0.0.1"];
 
-fn authority(name: &str) -> (TempDir, Authority) {
+fn temp_ca(name: &str) -> (TempDir, Authority) {
     let directory = TempDir::new().expect("a directory");
     let authority = Authority::new(directory.path(), name);
     (directory, authority)
 }
 
-async fn endpoint(own: &Path, trusted: &Path) -> Endpoint {
+async fn tls_endpoint(own: &Path, trusted: &Path) -> Endpoint {
     let (tls, port) =
         (TlsConfig::from_pem_files(own, own, trusted).expect("usable"), ReservedPort::new());
     let address = Address::from(port.address);
@@ -35,7 +35,7 @@ async fn expect_refusal(a: &mut Endpoint, b: &mut Endpoint) {
     assert_eq!(future::poll_once(a.receive()).await, None);
 }
 
-/// Greets as `claimed`, sends a frame and says goodbye, with a certificate that no transport has checked.
+/// Connects with an unvalidated certificate, sends a greeting as `claimed` and one frame, and closes gracefully.
 async fn connect_as(end: &Endpoint, own: Option<&Path>, trusted: &Path, claimed: &Address) {
     let tls = ClientTls::from_files(trusted, own.map(|it| (it, it))).expect("usable");
     let mut tunnel = tls.connect(end.address.as_str()).expect("a name");
@@ -53,23 +53,24 @@ async fn connect_as(end: &Endpoint, own: Option<&Path>, trusted: &Path, claimed:
 
 #[test]
 fn frames_cross_on_both_back_ends_when_both_hosts_dial_at_once() {
-    let (_directory, ca) = authority("ca");
+    let (_directory, ca) = temp_ca("ca");
     let (own, mut large) = (ca.issue("own", LOOPBACK), vec![0; 1 << 20]);
     fastrand::Rng::with_seed(1).fill(&mut large);
     for backend in [IoBackend::Auto, IoBackend::Epoll] {
         let test = async {
-            let (mut a, mut b) = (endpoint(&own, &ca.file).await, endpoint(&own, &ca.file).await);
+            let (mut a, mut b) =
+                (tls_endpoint(&own, &ca.file).await, tls_endpoint(&own, &ca.file).await);
             a.send(&b.address, b"from a");
             b.send(&a.address, b"from b");
-            a.expect(b"from b").await;
-            b.expect(b"from a").await;
+            a.expect_frame(b"from b").await;
+            b.expect_frame(b"from a").await;
             wait_until(|| (a.connections(), b.connections()) == (1, 1)).await;
             // The frames are larger than a socket accepts in one write.
             (0..6).for_each(|_| a.send(&b.address, &large));
             for _ in 0..6 {
                 assert!(b.receive().await == Arrival::Frame(large.clone()), "a frame differs");
             }
-            exchange(&mut a, &mut b).await;
+            exchange_frames(&mut a, &mut b).await;
             drop(a.transport);
             b.expect_disconnect(&a.address).await;
         };
@@ -79,23 +80,23 @@ fn frames_cross_on_both_back_ends_when_both_hosts_dial_at_once() {
 
 #[test]
 fn a_plain_host_and_a_foreign_authority_are_refused_in_both_directions() {
-    let ((directory, ca), (_other, foreign)) = (authority("ca"), authority("foreign"));
+    let ((directory, ca), (_other, foreign)) = (temp_ca("ca"), temp_ca("foreign"));
     let both = directory.path().join("both.pem");
     fs::write(&both, [fs::read(&ca.file).unwrap(), fs::read(&foreign.file).unwrap()].concat())
         .unwrap();
-    run(async {
-        let mut a = endpoint(&ca.issue("a", LOOPBACK), &ca.file).await;
+    run_test(async {
+        let mut a = tls_endpoint(&ca.issue("a", LOOPBACK), &ca.file).await;
         expect_refusal(&mut a, &mut Endpoint::new().await).await;
-        expect_refusal(&mut a, &mut endpoint(&foreign.issue("b", LOOPBACK), &both).await).await;
+        expect_refusal(&mut a, &mut tls_endpoint(&foreign.issue("b", LOOPBACK), &both).await).await;
     });
 }
 
 #[test]
 fn a_dialled_host_must_have_the_dialled_name() {
-    let (_directory, ca) = authority("ca");
-    run(async {
+    let (_directory, ca) = temp_ca("ca");
+    run_test(async {
         let (mut a, port) =
-            (endpoint(&ca.issue("a", LOOPBACK), &ca.file).await, ReservedPort::new());
+            (tls_endpoint(&ca.issue("a", LOOPBACK), &ca.file).await, ReservedPort::new());
         let (other, dialled) = (ca.issue("b", &["b.invalid"]), Address::from(port.address));
         let tls = TlsConfig::from_pem_files(&other, &other, &ca.file).unwrap();
         let error = TcpTransport::bind_tls(dialled.as_str(), &dialled, &tls).await.unwrap_err();
@@ -109,47 +110,48 @@ fn a_dialled_host_must_have_the_dialled_name() {
 
 #[test]
 fn an_accepted_host_needs_a_valid_certificate_for_the_address_in_its_greeting() {
-    let (_directory, ca) = authority("ca");
+    let (_directory, ca) = temp_ca("ca");
     let own = ca.issue("own", LOOPBACK);
     let (expired, misnamed) =
         (ca.issue_until("old", LOOPBACK, 2001), ca.issue("other", &["b.invalid"]));
-    run(async {
-        let (mut a, mut b) = (endpoint(&own, &ca.file).await, endpoint(&own, &ca.file).await);
-        exchange(&mut a, &mut b).await;
+    run_test(async {
+        let (mut a, mut b) =
+            (tls_endpoint(&own, &ca.file).await, tls_endpoint(&own, &ca.file).await);
+        exchange_frames(&mut a, &mut b).await;
         for certificate in [None, Some(&*expired), Some(&*misnamed)] {
             connect_as(&a, certificate, &ca.file, &b.address).await;
-            exchange(&mut a, &mut b).await;
+            exchange_frames(&mut a, &mut b).await;
         }
         connect_as(&a, Some(&own), &ca.file, &ReservedPort::new().address.into()).await;
-        a.expect(b"visit").await;
+        a.expect_frame(b"visit").await;
     });
 }
 
 #[test]
 fn renewal_reconnects_without_loss_and_rejects_a_dropped_ca() {
-    let ((directory, old), (_other, new)) = (authority("old"), authority("new"));
+    let ((directory, old), (_other, new)) = (temp_ca("old"), temp_ca("new"));
     let [both, trusted] = ["both.pem", "trusted.pem"].map(|name| directory.path().join(name));
     fs::write(&both, [fs::read(&old.file).unwrap(), fs::read(&new.file).unwrap()].concat())
         .unwrap();
     fs::copy(&both, &trusted).unwrap();
     let own = old.issue("a", LOOPBACK);
-    run(async {
-        let mut a = endpoint(&own, &trusted).await;
-        let mut kept = endpoint(&new.issue("kept", LOOPBACK), &both).await;
-        let mut dropped = endpoint(&old.issue("dropped", LOOPBACK), &both).await;
-        exchange(&mut a, &mut kept).await;
-        exchange(&mut a, &mut dropped).await;
+    run_test(async {
+        let mut a = tls_endpoint(&own, &trusted).await;
+        let mut kept = tls_endpoint(&new.issue("kept", LOOPBACK), &both).await;
+        let mut dropped = tls_endpoint(&old.issue("dropped", LOOPBACK), &both).await;
+        exchange_frames(&mut a, &mut kept).await;
+        exchange_frames(&mut a, &mut dropped).await;
         fs::copy(&new.file, &trusted).unwrap();
         fs::copy(new.issue("a", LOOPBACK), &own).unwrap();
         wait_until(|| a.connections() + dropped.connections() == 0).await;
-        exchange(&mut a, &mut kept).await;
+        exchange_frames(&mut a, &mut kept).await;
         expect_refusal(&mut a, &mut dropped).await;
     });
 }
 
 #[test]
 fn files_that_cannot_be_used_are_named_with_their_flaw() {
-    let ((directory, ca), (_other, foreign)) = (authority("ca"), authority("foreign"));
+    let ((directory, ca), (_other, foreign)) = (temp_ca("ca"), temp_ca("foreign"));
     let (own, expired) = (ca.issue("own", LOOPBACK), ca.issue_until("old", LOOPBACK, 2001));
     let (missing, (server, server_ca)) =
         (directory.path().join("missing.pem"), form("servers-only"));

@@ -15,7 +15,7 @@ pub(crate) struct ApplyState {
     pub turn: u64,
     /// The bytes that may still be applied in this event-loop turn. At 0, ready entries wait for the next turn.
     pub budget: usize,
-    /// Whether the previous event-loop turn used up its budget.
+    /// Whether the previous event-loop turn used up its budget for applying entries.
     pub was_spent: bool,
     pub begun: Option<PartialEntry>,
 }

@@ -6,7 +6,7 @@ use sunstar_base::{Index, NodeId, Time};
 
 use super::transfers::{IncomingSnapshot, LaggingMember, OutgoingSnapshot};
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::{Callback, Export};
+use crate::protocol::calls::{Callback, ExportRequest};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::image::StoredSnapshot;
@@ -34,11 +34,10 @@ pub(crate) struct Snapshots {
     /// The pending snapshot requests, each with the merged index that the snapshot must cover.
     pub waiters: Vec<(Index, Callback<()>)>,
     /// The exports that have not begun.
-    pub exports: Vec<Export>,
+    pub exports: Vec<ExportRequest>,
     pub counts: SnapshotCounts,
 }
 
-/// Snapshot counters since the server started.
 #[derive(Default)]
 pub(crate) struct SnapshotCounts {
     pub taken: u64,
@@ -52,7 +51,7 @@ pub(crate) enum WriteState {
     /// A local snapshot is being saved, which covers this many bytes of log.
     Saving(u64),
     Fetching(IncomingSnapshot),
-    /// A fetch was given up, and its job has not ended yet.
+    /// A snapshot fetch was cancelled, but its background job is still running.
     Abandoned,
 }
 

@@ -9,7 +9,7 @@ use sunstar_base::Index;
 use crate::parts::Spill;
 
 #[derive(Default)]
-pub(crate) struct Spills {
+pub(crate) struct SpilledEntries {
     /// The spilled ranges of entries, oldest first.
     pub stored: VecDeque<(SpilledRange, Rc<dyn Spill>)>,
     /// The entries that a job is spilling. They are still in memory.
@@ -22,7 +22,7 @@ pub(crate) struct SpilledRange {
     pub bytes: u64,
 }
 
-impl Spills {
+impl SpilledEntries {
     pub(crate) fn bytes(&self) -> u64 {
         self.stored.iter().map(|(run, _)| run.bytes).sum()
     }

@@ -18,17 +18,17 @@ pub(crate) struct MembershipState {
     /// Whether the local membership has ever listed this host. A joiner replays memberships from before it joined.
     pub was_listed: bool,
     pub is_removed: bool,
-    /// Whether a call has failed in a way that an unnoticed removal would explain.
+    /// Whether a request has failed in a way that suggests this server was removed from the group without being notified.
     pub has_doubts: bool,
     /// The earliest time to ask other members for the membership again.
     pub ask_at: Time,
     /// The earliest time to send the membership to a non-member again.
     pub enlighten_at: Time,
-    pub waiters: Vec<Waiter>,
+    pub waiters: Vec<ChangeWaiter>,
 }
 
 /// A caller whose membership or leader change is applied, but not yet in effect in the lanes.
-pub(crate) struct Waiter {
+pub(crate) struct ChangeWaiter {
     pub change: Change,
     /// The first membership generation that includes the change.
     pub generation: u64,

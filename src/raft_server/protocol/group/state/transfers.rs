@@ -1,4 +1,4 @@
-//! The two ends of a snapshot in transit.
+//! The sender's and the receiver's state of a snapshot transfer.
 
 use sunstar_base::{Index, NodeId, Time};
 use sunstar_merge::Cut;

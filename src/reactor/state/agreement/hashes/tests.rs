@@ -30,7 +30,7 @@ fn record(agreement: &mut StateHashes, hashes: &[(u64, Option<u64>)]) -> Option<
 fn equal_hashes_report_no_difference() {
     let mut agreement = with_open_request();
     assert_eq!(record(&mut agreement, &[(1, Some(7)), (2, Some(7)), (3, Some(7))]), None);
-    assert_eq!((agreement.agreed_index(), agreement.difference()), (INDEX, None));
+    assert_eq!((agreement.agreed_index(), agreement.last_mismatch()), (INDEX, None));
     assert_eq!(agreement.poll(TERM, INDEX, &FOLLOWERS), None, "nothing new");
     let next = INDEX.next();
     assert_eq!(agreement.poll(TERM, next, &FOLLOWERS), Some((next, FOLLOWERS.to_vec())));
@@ -48,7 +48,7 @@ fn the_majority_identifies_the_diverged_member() {
         let members = vec![NodeId(wrong)];
         assert_eq!(told, [HashVerdict::Diverged { majority_hash: 7, members }]);
         assert!(agreement.has_diverged(NodeId(wrong)));
-        let difference = agreement.difference().expect("found");
+        let difference = agreement.last_mismatch().expect("found");
         assert_eq!((difference.index, difference.hashes.len()), (INDEX, 3));
         assert_eq!(agreement.agreed_index(), Index::ZERO);
     }
@@ -59,7 +59,7 @@ fn without_a_majority_no_member_is_blamed() {
     let mut agreement = with_open_request();
     let told = record(&mut agreement, &[(1, Some(7)), (2, Some(8))]);
     assert_eq!(told, None, "the third may decide it");
-    assert_eq!(record(&mut agreement, &[(3, Some(9))]), Some(HashVerdict::Undecided));
+    assert_eq!(record(&mut agreement, &[(3, Some(9))]), Some(HashVerdict::NoMajority));
 
     let mut agreement = with_open_request();
     let third_is_down = |node| node != NodeId(3);
@@ -67,7 +67,7 @@ fn without_a_majority_no_member_is_blamed() {
         agreement.add_hash(node, INDEX, Some(hash), &configuration(), third_is_down)
     };
     assert_eq!(hear(&mut agreement, LEADER, 7), None);
-    assert_eq!(hear(&mut agreement, NodeId(2), 8), Some(HashVerdict::Undecided));
+    assert_eq!(hear(&mut agreement, NodeId(2), 8), Some(HashVerdict::NoMajority));
     assert!(!agreement.has_diverged(LEADER) && !agreement.has_diverged(NodeId(2)));
     let members = vec![NodeId(2)];
     assert_eq!(

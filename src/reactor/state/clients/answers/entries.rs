@@ -1,6 +1,6 @@
 //! Applies the frames of a command entry, and answers the clients that await them on this replica.
 //!
-//! A frame that may take long is executed by a task, which can be suspended; the rest of the entry then waits in an
+//! A frame that may take long is executed by a task, which can be suspended; the rest of the entry then waits in a
 //! [`SuspendedEntry`]. Brief frames, which most are, are executed and answered in one pass.
 
 use sunstar_base::stage::{owner_of, string_max_of};
@@ -10,13 +10,13 @@ use sunstar_kv::{
 };
 use sunstar_raft as raft;
 use sunstar_wire::client::{
-    APART, Answer, FOLLOWS, OperationKind, Outcome, ReplyHead, Request, Status, WriteBatch,
-    parse_request,
+    Answer, FLAG_MAY_OVERTAKE, ORDERED, OperationKind, Outcome, ReplyHead, Request, Status,
+    WriteBatch, parse_request,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::movement::Order;
 
-use super::{Answers, Context, SlotLocator, redirect_target};
+use super::{Answers, Header, SlotLocator, redirect_target};
 use crate::convert;
 use crate::messages::requests::{Origin, Waiter};
 use crate::state::clients::replies::Replies;
@@ -31,7 +31,6 @@ const QUICK_BATCH_COMMANDS_MAX: usize = 32;
 
 /// The state needed to resume an entry while one of its frames is suspended.
 pub(crate) struct SuspendedEntry {
-    /// The suspended frame.
     frame: FramePosition,
     task: SuspendedTask<BatchResult>,
     /// The command in which the task is suspended. Kept here because other groups' entries use the
@@ -46,10 +45,9 @@ pub(crate) struct EntryContext<'a> {
     /// The client of each frame in the entry. Empty on all replicas but the one that took the
     /// frames.
     pub waiters: &'a [Waiter],
-    pub context: Context,
+    pub context: Header,
 }
 
-/// The position of a frame within an entry.
 #[derive(Clone, Copy, Debug, Default)]
 struct FramePosition {
     /// The bytes of the entry before the frame.
@@ -57,7 +55,7 @@ struct FramePosition {
     /// Clients' frames in the entry before this one.
     ordinal: u32,
     /// Commands in the entry before the frame's first.
-    position: u32,
+    commands_before: u32,
 }
 
 /// The result of a task that has executed a frame of writes.
@@ -74,12 +72,11 @@ struct BatchResult {
 struct Recipient<'a> {
     origin: Origin,
     group: GroupId,
-    locator: SlotLocator<'a>,
+    slot_locator: SlotLocator<'a>,
     time: WallTime,
 }
 
 impl SuspendedEntry {
-    /// The instructions that the suspended call has executed so far.
     pub(crate) const fn executed_instructions(&self) -> u64 {
         self.task.call_work_used()
     }
@@ -104,7 +101,7 @@ impl Answers {
         replies: &mut Replies,
     ) -> Option<SuspendedEntry> {
         let entry = applying.entry;
-        let _entered = ApplyGuard::new(id_of(hosted.group, entry), &entry.payload, None);
+        let _entered = ApplyGuard::new(entry_id(hosted.group, entry), &entry.payload, None);
         hosted.machine.set_limits(self.limits);
         if Order::only_advances_time(&entry.payload) && hosted.machine.rules().passes_time_alone() {
             hosted.machine.begin_entry_without_expiry(entry.index, entry.term, entry.timestamp);
@@ -124,7 +121,8 @@ impl Answers {
         replies: &mut Replies,
     ) -> Option<SuspendedEntry> {
         let entry = applying.entry;
-        let _entered = ApplyGuard::new(id_of(hosted.group, entry), &entry.payload, rest.position);
+        let _entered =
+            ApplyGuard::new(entry_id(hosted.group, entry), &entry.payload, rest.position);
         self.apply_from(hosted, applying, rest.frame, Some(rest.task), replies)
     }
 
@@ -150,7 +148,7 @@ impl Answers {
                             return Some(SuspendedEntry {
                                 frame: at,
                                 task,
-                                position: current_entry::position(),
+                                position: current_entry::command_position(),
                             });
                         }
                     };
@@ -171,7 +169,7 @@ impl Answers {
                 position: 0,
             };
             self.builder.push_write(answer, Some(&reply));
-            replies.send(origin, &context.head(0, Outcome::Ok), &mut self.builder);
+            replies.send(origin, &context.reply_head(0, Outcome::Ok), &mut self.builder);
         }
         None
     }
@@ -184,7 +182,7 @@ impl Answers {
         at: &mut FramePosition,
         task: Option<SuspendedTask<BatchResult>>,
     ) -> Progress<ReplyHead, SuspendedTask<BatchResult>> {
-        let mut head = applying.context.head(0, Outcome::Ok);
+        let mut head = applying.context.reply_head(0, Outcome::Ok);
         match parse_request(frame) {
             // The frame was proposed before its leader applied `Recovered`, after which the group must serve nothing.
             Ok(Request::Write(_)) if hosted.slots.is_fenced() => head.outcome = Outcome::NotLeader,
@@ -195,7 +193,7 @@ impl Answers {
                 };
                 self.counters.commands += batch.len() as u64;
                 self.locality.record_frame(batch.operations(), &mut self.write_hotspots);
-                at.position +=
+                at.commands_before +=
                     u32::try_from(batch.len()).expect("a frame's commands are counted in 16 bits");
             }
             Ok(Request::OpenSession { owner, .. }) => {
@@ -226,18 +224,18 @@ impl Answers {
         let origin = waiters.get(at.ordinal as usize).map(|waiters| waiters.origin);
         let recipient = |machine: &Machine| {
             let (group, time) = (*group, machine.applied().2);
-            origin.map(|origin| Recipient { origin, group, locator: (slots, map), time })
+            origin.map(|origin| Recipient { origin, group, slot_locator: (slots, map), time })
         };
-        let first = Position { index: entry.index, position: at.position };
-        let skipped = || self.skips.in_entry(id_of(*group, entry));
+        let first = Position { index: entry.index, position: at.commands_before };
+        let skipped = || self.skips.in_entry(entry_id(*group, entry));
         let progress = match task {
             Some(task) => task.resume(machine),
-            None if is_quick(batch)
+            None if is_quick_batch(batch)
                 && !machine.is_time_slice_over()
                 && skipped().next().is_none() =>
             {
                 let recipient = recipient(machine);
-                return Progress::Done(execute(
+                return Progress::Done(execute_writes(
                     machine,
                     batch,
                     &[],
@@ -261,7 +259,7 @@ impl Answers {
         machine.drain_script_notes(origin.map(|_| self.builder.notes_mut()));
         if let Some(recipient) = recipient(machine) {
             for (answer, operation) in answers.iter().zip(batch.operations()) {
-                // Most answers do not depend on their command.
+                // Most replies can be built from the result alone, without looking at the command.
                 let needs_it = answer.reply.is_some() || answer.status == kv::Status::WrongSlot;
                 let command = needs_it.then(|| convert::command_of(&operation)).flatten();
                 self.push_write(&recipient, command, answer);
@@ -277,17 +275,18 @@ impl Answers {
         command: Option<kv::Command<'_>>,
         answer: &kv::Answer,
     ) {
-        let &Recipient { origin, group, locator, time } = recipient;
+        let &Recipient { origin, group, slot_locator, time } = recipient;
         let (mut row, reply) = (convert::answer_to_wire(answer), answer.reply.as_deref());
         match answer.status {
             // The slot is served here but a key is locked, so the client must retry at this group.
             kv::Status::WrongSlot if answer.number == 1 => row.number = group.0.into(),
             kv::Status::WrongSlot => {
-                row.number = redirect_target(locator, group, command.map(|it| it.operation.slot()));
+                row.number =
+                    redirect_target(slot_locator, group, command.map(|it| it.operation.slot()));
             }
             kv::Status::MemoryFull => self.new_oom_rejections += usize::from(!answer.duplicate),
             _ => {
-                if let Some(kv::Notice { token, .. }) = reply.and_then(kv::Notice::read)
+                if let Some(kv::WaitNotice { token, .. }) = reply.and_then(kv::WaitNotice::read)
                     && let Some(command) = command
                     && self.blocked_clients.add(group, token, origin, command.operation, time)
                 {
@@ -311,11 +310,11 @@ impl Answers {
     }
 }
 
-const fn id_of(group: GroupId, entry: &raft::Entry) -> EntryId {
+const fn entry_id(group: GroupId, entry: &raft::Entry) -> EntryId {
     EntryId { group, index: entry.index, timestamp: entry.timestamp }
 }
 
-fn is_quick(batch: &WriteBatch<'_>) -> bool {
+fn is_quick_batch(batch: &WriteBatch<'_>) -> bool {
     batch.len() <= QUICK_BATCH_COMMANDS_MAX
         && !batch.operations().any(|it| it.kind == OperationKind::Call)
 }
@@ -339,7 +338,7 @@ fn start(
         let mut deduplicated_count = 0;
         let call = batch.operations().find(|it| it.kind == OperationKind::Call);
         let terms = call.map(|call| call.expected).unwrap_or_default();
-        let result = execute(machine, &batch, terms, first, &skipped, |_, answer| {
+        let result = execute_writes(machine, &batch, terms, first, &skipped, |_, answer| {
             deduplicated_count += u64::from(answer.duplicate);
             if is_awaited {
                 answers.push(answer);
@@ -351,7 +350,7 @@ fn start(
 
 /// Executes a frame of writes whose first command is at `first`, and passes each answer to `tell`. `terms` is the
 /// `expected` field of the frame's first call, with its owner and limits. The commands in `skipped` are rejected.
-fn execute<'b>(
+fn execute_writes<'b>(
     machine: &mut Machine,
     batch: &WriteBatch<'b>,
     terms: &[u8],
@@ -360,12 +359,12 @@ fn execute<'b>(
     mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) -> Result<(), SessionError> {
     if batch.session == SUSPEND_SESSION {
-        waits::suspend(machine, batch);
+        waits::suspend_blocked(machine, batch);
     }
     let has = |flag| {
         move |place: Position| batch.has_flag((place.position - first.position) as usize, flag)
     };
-    let (follows, is_apart) = (has(FOLLOWS), has(APART));
+    let (follows, is_apart) = (has(ORDERED), has(FLAG_MAY_OVERTAKE));
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
     session.set_dependencies(&follows);
     session.set_sequence_starts(&is_apart);
@@ -375,11 +374,11 @@ fn execute<'b>(
     }
     let commands = batch.operations().map(|operation| convert::command_of(&operation));
     let mut position = first.position;
-    current_entry::set_position(Some(position));
+    current_entry::set_command_position(Some(position));
     let mut tell = |command, answer| {
         tell(command, answer);
         position += u32::from(!batch.atomic);
-        current_entry::set_position(Some(position));
+        current_entry::set_command_position(Some(position));
     };
     if batch.atomic && !skipped.iter().any(|id| id.position == first.position) {
         let commands: Vec<_> = commands.collect();
@@ -390,7 +389,7 @@ fn execute<'b>(
     } else {
         execute_skipping(&mut session, batch, first, skipped, &mut tell);
     }
-    current_entry::set_position(None);
+    current_entry::set_command_position(None);
     Ok(())
 }
 

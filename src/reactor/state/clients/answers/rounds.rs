@@ -11,9 +11,9 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::{self, Frame};
 
-use super::{Answers, Context, SlotLocator, redirect_target};
+use super::{Answers, Header, SlotLocator, redirect_target};
 use crate::convert;
-use crate::state::clients::reads::Round;
+use crate::state::clients::reads::Batch;
 use crate::state::clients::replies::Replies;
 
 /// A suspended frame of reads.
@@ -23,9 +23,7 @@ pub(crate) struct PausedRead(SuspendedTask<(ReplyBuilder, ReadResult)>);
 /// `WrongSlot` still carries its slot number instead of the group to redirect to.
 type ReadResult = Result<(), WallTime>;
 
-/// How far a round of reads is answered.
 pub(crate) enum RoundProgress {
-    /// Every frame of the round is answered.
     Complete,
     /// The reply limit of this event-loop turn is reached, and frames remain.
     Partial,
@@ -36,7 +34,6 @@ pub(crate) enum RoundProgress {
 }
 
 impl PausedRead {
-    /// The instructions that the suspended call has executed so far.
     pub(crate) const fn executed_instructions(&self) -> u64 {
         self.0.call_work_used()
     }
@@ -55,8 +52,8 @@ impl Answers {
         machine: &mut Machine,
         locator: SlotLocator<'_>,
         now: WallTime,
-        (round, mut rest): (&mut Round, Option<PausedRead>),
-        context: Context,
+        (round, mut rest): (&mut Batch, Option<PausedRead>),
+        context: Header,
         replies: &mut Replies,
     ) -> RoundProgress {
         let is_resumed = rest.is_some();
@@ -84,7 +81,7 @@ impl Answers {
                     slot => redirect_target(locator, context.group, slot),
                 }
             });
-            let head = context.head(waiting.request, Outcome::Ok);
+            let head = context.reply_head(waiting.request, Outcome::Ok);
             replies.send_values(waiting.origin, &head, &mut self.builder);
             round.answered_count += 1;
             round.answered_bytes += frame.bytes.len();
@@ -99,7 +96,7 @@ impl Answers {
         now: WallTime,
         rest: Option<PausedRead>,
     ) -> Progress<ReadResult, PausedRead> {
-        let batch = batch_of(frame);
+        let batch = parse_read_batch(frame);
         if rest.is_none() {
             self.locality.record_frame(batch.operations(), &mut self.read_hotspots);
         }
@@ -110,12 +107,14 @@ impl Answers {
             let mut builder = std::mem::take(&mut self.builder);
             machine.set_limits(self.limits);
             machine.read_in_slices(move |machine| {
-                let batch = batch_of(&frame::scan_trusted(&bytes).expect("a copy of a frame"));
-                let read = machine.read_at_time(now, || read_each(machine, &batch, &mut builder));
+                let batch =
+                    parse_read_batch(&frame::scan_trusted(&bytes).expect("a copy of a frame"));
+                let read =
+                    machine.read_at_time(now, || execute_reads(machine, &batch, &mut builder));
                 (builder, read)
             })
         } else {
-            let read = || get_all(machine, batch.operations(), &mut self.builder);
+            let read = || execute_gets(machine, batch.operations(), &mut self.builder);
             return Progress::Done(machine.read_at_time(now, read));
         };
         match progress {
@@ -129,7 +128,7 @@ impl Answers {
     }
 }
 
-fn batch_of<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
+fn parse_read_batch<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
     let Ok(Request::Read(batch)) = parse_request(frame) else {
         unreachable!("only read frames that could be parsed are gathered")
     };
@@ -138,7 +137,7 @@ fn batch_of<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
 
 /// Reads a frame's operations in order. Once a reply has not fitted or a script's source is
 /// missing, the rest is not read: the client asks for it again, in order.
-fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilder) {
+fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     let calls = batch.operations().filter(|it| it.kind == OperationKind::Call);
     let (mut ahead, mut fetched) = (calls.filter_map(|it| Some((it.slot()?, it.value))), 0_usize);
@@ -152,7 +151,7 @@ fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilde
         } else if operation.kind == OperationKind::Call {
             answer_call(machine, &operation, builder);
         } else {
-            get_all(machine, std::iter::once(operation), builder);
+            execute_gets(machine, std::iter::once(operation), builder);
         }
     }
 }
@@ -176,7 +175,7 @@ fn answer_call(machine: &Machine, operation: &Operation<'_>, builder: &mut Reply
     }
 }
 
-fn get_all<'a>(
+fn execute_gets<'a>(
     machine: &Machine,
     mut operations: impl Iterator<Item = Operation<'a>> + Clone,
     builder: &mut ReplyBuilder,

@@ -1,16 +1,16 @@
 //! Tests of the batching delay, with simulated time.
 
-use sunstar_wire::client::LOCAL;
+use sunstar_wire::client::LOCAL_BIT;
 
 use super::*;
 
-const SHORT_OF_CPU: Micros = Micros(300);
+const HIGH_CPU_WAIT: Micros = Micros(300);
 
 /// A request's time, connection and length.
 type Request = (u64, u64, usize);
 
 /// A thousand requests of 100 bytes, `interval` apart, from these connections in turn.
-fn steady(interval: u64, connections: &[u64]) -> Vec<Request> {
+fn workload(interval: u64, connections: &[u64]) -> Vec<Request> {
     (1..=1_000).zip(connections.iter().cycle()).map(|(k, &it)| (k * interval, it, 100)).collect()
 }
 
@@ -20,12 +20,12 @@ fn run(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64> {
     beat.set_cpu_wait(cpu_wait);
     for (k, &(now, connection, length)) in requests.iter().enumerate() {
         if let Some(due) = beat.release_at().filter(|due| due.0 < now) {
-            assert!(!beat.advance(due));
+            assert!(!beat.update_delay(due));
             begun.resize(k, due.0);
         }
         let origin = Origin { core: None, connection: ConnectionId(connection) };
         beat.add(Time(now), WallTime(now + offset), origin, length);
-        if !beat.advance(Time(now)) {
+        if !beat.update_delay(Time(now)) {
             begun.resize(k + 1, now);
         }
     }
@@ -33,14 +33,14 @@ fn run(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64> {
     begun
 }
 
-fn delays(cpu_wait: Micros, requests: &[Request]) -> Vec<u64> {
+fn request_delays(cpu_wait: Micros, requests: &[Request]) -> Vec<u64> {
     run(cpu_wait, 0, requests).iter().zip(requests).map(|(begun, it)| begun - it.0).collect()
 }
 
 #[test]
 fn cores_with_different_starts_and_periods_tick_together() {
     for (cpu_wait, offset, period) in [(128, 0, 1_024), (300, 77, 2_048), (90_000, 5_001, 4_096)] {
-        let mut begun = run(Micros(cpu_wait), offset, &steady(300, &[1, 2, 3])).split_off(100);
+        let mut begun = run(Micros(cpu_wait), offset, &workload(300, &[1, 2, 3])).split_off(100);
         begun.dedup();
         assert!(begun.iter().all(|at| (at + offset) % period == 0), "{begun:?}");
         assert!(begun.windows(2).all(|pair| pair[1] - pair[0] == period), "{begun:?}");
@@ -49,38 +49,39 @@ fn cores_with_different_starts_and_periods_tick_together() {
 
 #[test]
 fn requests_are_not_delayed_when_batching_gains_nothing() {
-    let large = steady(300, &[1, 2]).iter().map(|it| (it.0, it.1, BYTES_MAX / 2)).collect();
-    let together = steady(5_000, &[1]).iter().flat_map(|&it| [it, (it.0, 2, it.2)]).collect();
+    let large = workload(300, &[1, 2]).iter().map(|it| (it.0, it.1, BATCH_BYTES_MAX / 2)).collect();
+    let together = workload(5_000, &[1]).iter().flat_map(|&it| [it, (it.0, 2, it.2)]).collect();
     let mut monitored = [1; 100];
     monitored[0] = 2;
     for (case, cpu_wait, requests) in [
-        ("CPU time to spare", Micros(127), steady(300, &[1, 2])),
-        ("one client", SHORT_OF_CPU, steady(300, &[1])),
-        ("one client and a rare one", SHORT_OF_CPU, steady(300, &monitored)),
-        ("one gateway", SHORT_OF_CPU, steady(300, &[LOCAL | 1, LOCAL | 2])),
-        ("far apart", SHORT_OF_CPU, steady(2_048, &[1, 2])),
-        ("together anyway", SHORT_OF_CPU, together),
-        ("large", SHORT_OF_CPU, large),
+        ("CPU time to spare", Micros(127), workload(300, &[1, 2])),
+        ("one client", HIGH_CPU_WAIT, workload(300, &[1])),
+        ("one client and a rare one", HIGH_CPU_WAIT, workload(300, &monitored)),
+        ("one gateway", HIGH_CPU_WAIT, workload(300, &[LOCAL_BIT | 1, LOCAL_BIT | 2])),
+        ("far apart", HIGH_CPU_WAIT, workload(2_048, &[1, 2])),
+        ("together anyway", HIGH_CPU_WAIT, together),
+        ("large", HIGH_CPU_WAIT, large),
     ] {
-        assert!(delays(cpu_wait, &requests).iter().all(|&wait| wait == 0), "{case}");
+        assert!(request_delays(cpu_wait, &requests).iter().all(|&wait| wait == 0), "{case}");
     }
 }
 
 #[test]
 fn a_client_that_is_left_alone_soon_stops_waiting() {
-    let mut requests = steady(300, &[1, 2]);
-    requests.extend(steady(3_000, &[1]).iter().map(|it| (300_000 + it.0, it.1, it.2)));
-    let waits = delays(SHORT_OF_CPU, &requests);
+    let mut requests = workload(300, &[1, 2]);
+    requests.extend(workload(3_000, &[1]).iter().map(|it| (300_000 + it.0, it.1, it.2)));
+    let waits = request_delays(HIGH_CPU_WAIT, &requests);
     assert!(
-        waits[1_000] > 0 && waits[1_001 + usize::from(SCORE_MIN)..].iter().all(|&wait| wait == 0)
+        waits[1_000] > 0
+            && waits[1_001 + usize::from(BATCHING_SCORE_MIN)..].iter().all(|&wait| wait == 0)
     );
 }
 
 #[test]
 fn a_large_request_releases_the_delayed_ones() {
-    let mut requests = steady(300, &[1, 2]);
-    requests.push((300_001, 3, BYTES_MAX));
-    assert_eq!(run(SHORT_OF_CPU, 0, &requests)[999..], [300_001; 2]);
+    let mut requests = workload(300, &[1, 2]);
+    requests.push((300_001, 3, BATCH_BYTES_MAX));
+    assert_eq!(run(HIGH_CPU_WAIT, 0, &requests)[999..], [300_001; 2]);
 }
 
 #[test]
@@ -93,7 +94,7 @@ fn whatever_clients_do_no_request_waits_for_more_than_a_period() {
             (now, random.u64(..4), random.usize(..500))
         };
         let requests: Vec<_> = (0..1_000).map(request).collect();
-        let longest = delays(Micros(u64::MAX), &requests).into_iter().max();
+        let longest = request_delays(Micros(u64::MAX), &requests).into_iter().max();
         assert!(longest.is_some_and(|it| it > 0 && it <= PERIOD_MAX.0), "seed {seed}: {longest:?}");
     }
 }

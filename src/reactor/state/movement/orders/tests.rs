@@ -7,7 +7,7 @@ use super::*;
 mod handovers;
 
 const GROUP: GroupId = GroupId(1);
-const OTHER: GroupId = GroupId(2);
+const OTHER_GROUP: GroupId = GroupId(2);
 
 /// A group that serves slots 0 to 9 in epoch 1, and its log.
 struct TestGroup {
@@ -63,8 +63,8 @@ fn slot_run(first: u16, last: u16, group: GroupId) -> SlotRun {
     SlotRun { first, last, group }
 }
 
-fn begin_epoch(epoch: u64, gained: Vec<SlotRun>, lost: Vec<SlotRun>) -> Order<'static> {
-    Order::BeginEpoch { epoch, gained, lost }
+fn begin_epoch(epoch: u64, gained_slots: Vec<SlotRun>, lost_slots: Vec<SlotRun>) -> Order<'static> {
+    Order::BeginEpoch { epoch, gained_slots, lost_slots }
 }
 
 #[test]
@@ -75,20 +75,20 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
     }
     assert!(host.apply(&begin_epoch(2, vec![], vec![])));
     assert!(!host.apply(&begin_epoch(2, vec![], vec![])), "again");
-    let (gained, lost) = (vec![slot_run(20, 21, OTHER)], vec![slot_run(3, 3, OTHER)]);
+    let (gained, lost) = (vec![slot_run(20, 21, OTHER_GROUP)], vec![slot_run(3, 3, OTHER_GROUP)]);
     assert!(host.apply(&begin_epoch(3, gained, lost)));
     assert!(!host.apply(&begin_epoch(4, vec![], vec![])), "there is more to do");
-    assert_eq!(host.slots.arriving().len() + host.slots.leaving().len(), 3);
+    assert_eq!(host.slots.arriving_slots().len() + host.slots.leaving_slots().len(), 3);
     let since = match host.state(20) {
         SlotState::Arriving(arrival) => arrival.id,
         state => panic!("{state:?}"),
     };
     for number in [20, 21] {
-        let source = Machine::new(OTHER, &[slot(number)].into_iter().collect());
+        let source = Machine::new(OTHER_GROUP, &[slot(number)].into_iter().collect());
         let mut source = source;
         source.begin_entry(Index(1), Term(1), WallTime(0));
         source.freeze_slot(slot(number)).expect("served");
-        let mut pieces = source.export(slot(number)).expect("frozen").contents(since);
+        let mut pieces = source.export(slot(number)).expect("frozen").all_chunks(since);
         let bytes = &pieces.next_piece(100).expect("one at least")[..];
         assert!(!host.apply(&Order::Piece { epoch: 2, bytes }), "of another epoch");
         assert!(host.apply(&Order::Piece { epoch: 3, bytes }));
@@ -99,10 +99,12 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
     assert!(!host.apply(&Order::Freeze { epoch: 3, slot: slot(4) }), "it does not leave");
     assert!(!host.apply(&Order::Freeze { epoch: 2, slot: slot(3) }));
     assert!(host.apply(&Order::Freeze { epoch: 3, slot: slot(3) }));
-    let SlotState::Frozen { index: freeze } = host.state(3) else { panic!("{:?}", host.state(3)) };
+    let SlotState::Frozen { log_index: freeze } = host.state(3) else {
+        panic!("{:?}", host.state(3))
+    };
     let other = Index(freeze.0 + 1);
-    assert!(!host.apply(&Order::Drop { epoch: 3, slot: slot(3), freeze: other }));
-    assert!(host.apply(&Order::Drop { epoch: 3, slot: slot(3), freeze }));
+    assert!(!host.apply(&Order::Drop { epoch: 3, slot: slot(3), freeze_index: other }));
+    assert!(host.apply(&Order::Drop { epoch: 3, slot: slot(3), freeze_index: freeze }));
     assert!(!host.slots.has_moving_slots());
     assert!(host.apply(&begin_epoch(4, vec![], vec![])));
 }
@@ -111,10 +113,10 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
 fn an_epoch_that_does_not_fit_changes_nothing() {
     let mut host = TestGroup::new();
     let odd = [
-        (vec![slot_run(9, 10, OTHER)], vec![]),
-        (vec![], vec![slot_run(9, 10, OTHER)]),
-        (vec![slot_run(20, 20, OTHER)], vec![slot_run(20, 20, OTHER)]),
-        (vec![slot_run(20, 20, OTHER), slot_run(5, 5, NO_GROUP)], vec![]),
+        (vec![slot_run(9, 10, OTHER_GROUP)], vec![]),
+        (vec![], vec![slot_run(9, 10, OTHER_GROUP)]),
+        (vec![slot_run(20, 20, OTHER_GROUP)], vec![slot_run(20, 20, OTHER_GROUP)]),
+        (vec![slot_run(20, 20, OTHER_GROUP), slot_run(5, 5, NO_GROUP)], vec![]),
     ];
     for (gained, lost) in odd {
         assert!(!host.apply(&begin_epoch(2, gained, lost)));
@@ -148,6 +150,6 @@ fn a_request_for_an_unserved_slot_is_redirected() {
     let of = |host: &TestGroup, number| host.slots.redirect_target(GROUP, slot(number), &host.map);
     assert_eq!((of(&host, 20), of(&host, 3)), (from, to));
     let elsewhere = 16_000;
-    assert_eq!(of(&host, elsewhere), OTHER, "whom the map names");
+    assert_eq!(of(&host, elsewhere), OTHER_GROUP, "whom the map names");
     assert_eq!(of(&host, 30), NO_GROUP, "the map names this group: it knows no better");
 }

@@ -4,7 +4,7 @@ use super::*;
 
 const GROUP: GroupId = GroupId(1);
 
-fn run(first: u16, last: u16, group: u32) -> SlotRun {
+fn slot_run(first: u16, last: u16, group: u32) -> SlotRun {
     SlotRun { first, last, group: GroupId(group) }
 }
 
@@ -18,7 +18,7 @@ fn the_encoded_state_round_trips() {
     let mut machine = Machine::new(GROUP, &served);
     machine.begin_entry(Index(4), Term(1), WallTime(1));
     let mut state = GroupState::converged_at(3);
-    state.begin_epoch(4, &[run(0, 2, 5), run(9, 9, 6)], &[run(7, 7, 5)]);
+    state.begin_epoch(4, &[slot_run(0, 2, 5), slot_run(9, 9, 6)], &[slot_run(7, 7, 5)]);
     machine.begin_import(slot(1)).expect("absent");
     for number in [0, 1, 2, 7, 9] {
         state.refresh_slot(slot(number), &machine);
@@ -35,29 +35,32 @@ fn the_encoded_state_round_trips() {
 #[test]
 fn malformed_bytes_are_rejected() {
     let mut state = GroupState::converged_at(3);
-    state.begin_epoch(4, &[run(0, 2, 5), run(9, 9, 6)], &[run(7, 7, 5)]);
+    state.begin_epoch(4, &[slot_run(0, 2, 5), slot_run(9, 9, 6)], &[slot_run(7, 7, 5)]);
     let good = state.encode();
     for length in 1..good.len() {
         let cut = GroupState::decode(&good[..length]);
-        assert_eq!(cut, Err(StateError::Length(length)));
+        assert_eq!(cut, Err(StateError::WrongLength(length)));
     }
     let with = |at: usize, byte: u8| {
         let mut bytes = good.to_vec();
         bytes[at] = byte;
         GroupState::decode(&bytes).map(|_| ())
     };
-    assert_eq!(with(0, 9), Err(StateError::Format(9)));
-    assert_eq!(with(20, 4), Err(StateError::Length(good.len())));
-    assert_eq!(with(FIRST_HEADER_BYTES, 3), Err(StateError::Run { first: 3, last: 2 }));
-    assert_eq!(with(FIRST_HEADER_BYTES + 8, 2), Err(StateError::Run { first: 2, last: 9 }));
-    assert_eq!(with(FIRST_HEADER_BYTES + 11, 64), Err(StateError::Run { first: 9, last: 16_393 }));
+    assert_eq!(with(0, 9), Err(StateError::UnknownFormat(9)));
+    assert_eq!(with(20, 4), Err(StateError::WrongLength(good.len())));
+    assert_eq!(with(HEADER_BYTES_V1, 3), Err(StateError::BadRange { first: 3, last: 2 }));
+    assert_eq!(with(HEADER_BYTES_V1 + 8, 2), Err(StateError::BadRange { first: 2, last: 9 }));
+    assert_eq!(
+        with(HEADER_BYTES_V1 + 11, 64),
+        Err(StateError::BadRange { first: 9, last: 16_393 })
+    );
 }
 
 #[test]
 fn adjacent_slots_of_one_group_form_a_run() {
     let slots = [(1, 5), (2, 5), (3, 6), (9, 6)].map(|(s, g)| (slot(s), GroupId(g)));
     let runs = runs_of(slots);
-    assert_eq!(runs, [run(1, 2, 5), run(3, 3, 6), run(9, 9, 6)]);
+    assert_eq!(runs, [slot_run(1, 2, 5), slot_run(3, 3, 6), slot_run(9, 9, 6)]);
     assert!(slots_of(&runs).eq([1, 2, 3, 9].map(slot)));
 }
 
@@ -65,12 +68,12 @@ fn adjacent_slots_of_one_group_form_a_run() {
 fn a_halt_is_encoded_with_the_state() {
     let mut machine = Machine::new(GROUP, &SlotSet::new());
     let mut state = GroupState::converged_at(3);
-    let abandoned = vec![GroupId(2), GroupId(9)];
-    state.set_halt(Halt { round: 7, index: Index(11), is_recovered: true, abandoned });
+    let lost_groups = vec![GroupId(2), GroupId(9)];
+    state.set_halt(Halt { round: 7, index: Index(11), may_lack_data: true, lost_groups });
     let annex = state.encode();
     machine.set_host_metadata(annex.clone());
     let mut read = GroupState::load(&machine).expect("as written");
     read.copy_change_count(&state);
     assert_eq!(read, state);
-    assert_eq!(Halt::decode(&annex[..30]), Err(StateError::Length(30)));
+    assert_eq!(Halt::decode(&annex[..30]), Err(StateError::WrongLength(30)));
 }

@@ -29,7 +29,7 @@ fn stream(keys: u64) -> SnapshotStream {
 
 fn with_transfer(keys: u64) -> OutgoingSnapshots {
     let mut sendings = OutgoingSnapshots::default();
-    sendings.begin(Time(0), FOLLOWER, 1, TERM, stream(keys), TIMEOUT);
+    sendings.start(Time(0), FOLLOWER, 1, TERM, stream(keys), TIMEOUT);
     sendings
 }
 
@@ -38,8 +38,8 @@ fn send_chunks(sendings: &mut OutgoingSnapshots) -> Vec<(u64, u64, bool)> {
     let next = || {
         let link = sendings.link_to(FOLLOWER.1);
         let sending = sendings.in_flight.get_mut(&FOLLOWER).expect("under way");
-        let piece = sending.next_piece(Time(0), link)?;
-        Some((piece.offset, piece.end(), piece.last))
+        let piece = sending.next_chunk(Time(0), link)?;
+        Some((piece.offset, piece.end(), piece.is_last))
     };
     std::iter::from_fn(next).collect()
 }
@@ -154,7 +154,7 @@ fn the_number_of_transfers_is_bounded() {
     let is_full = |sendings: &OutgoingSnapshots| sendings.is_full(0, HeldBytesMax(u64::MAX));
     for follower in 1..=TRANSFERS_MAX as u64 {
         assert!(!is_full(&sendings));
-        sendings.begin(Time(0), (GROUP, NodeId(follower)), follower, TERM, stream(1), TIMEOUT);
+        sendings.start(Time(0), (GROUP, NodeId(follower)), follower, TERM, stream(1), TIMEOUT);
     }
     assert!(is_full(&sendings));
 }
@@ -165,14 +165,13 @@ fn held_state_is_bounded_except_for_a_single_transfer() {
     let max = HeldBytesMax(bytes_max);
     let mut sendings = OutgoingSnapshots::default();
     assert!(!sendings.is_full(5 * bytes_max, max), "one state of any size can be sent");
-    sendings.begin(Time(0), FOLLOWER, 1, TERM, stream(1), TIMEOUT);
+    sendings.start(Time(0), FOLLOWER, 1, TERM, stream(1), TIMEOUT);
     let frozen = sendings.frozen_bytes();
     assert!(frozen > 0 && frozen < bytes_max, "a key and what it costs: {frozen}");
     assert!(!sendings.is_full(bytes_max - frozen, max));
     assert!(sendings.is_full(bytes_max - frozen + 1, max));
 }
 
-/// Returns the bytes sent in one event-loop turn.
 fn sent_in_a_turn(sendings: &mut OutgoingSnapshots, peers: &mut Peers) -> usize {
     sendings.send(Time(0), peers);
     let mut effects = crate::Effects::default();
@@ -187,7 +186,7 @@ fn chunks_are_sent_round_robin_until_the_window_is_full() {
     let groups: Vec<GroupId> = (1..=6).map(GroupId).collect();
     peers.mark_up(Time(0), NodeId(2), Incarnation(2), 1);
     for &group in &groups {
-        sendings.begin(Time(0), (group, NodeId(2)), u64::from(group.0), TERM, stream(12), TIMEOUT);
+        sendings.start(Time(0), (group, NodeId(2)), u64::from(group.0), TERM, stream(12), TIMEOUT);
     }
     let widest = *WINDOW_BYTES.end();
     sendings.windows.insert(NodeId(2), Window::new(widest..=widest, TIMEOUT));

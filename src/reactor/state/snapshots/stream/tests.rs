@@ -11,7 +11,7 @@ use crate::state::movement::state::GroupState;
 
 const GROUP: GroupId = GroupId(5);
 
-fn identity() -> wal::LogOwner {
+fn log_owner() -> wal::LogOwner {
     wal::LogOwner {
         cluster: ClusterId(0x0102_0304_0506_0708),
         node: NodeId(2),
@@ -26,7 +26,7 @@ fn encoded_slot_state() -> Bytes {
 }
 
 /// Builds a state with three keys in two slots, a session with three results, an idle session, and slot metadata.
-fn machine(version: ClusterVersion) -> Machine {
+fn sample_machine(version: ClusterVersion) -> Machine {
     let mut machine = Machine::with_version(version, GROUP, &SlotSet::full());
     machine.begin_entry(Index(0x41), Term(6), WallTime(0x0001_0203_0405_0607));
     let session = machine.open_session(0).expect("there is room");
@@ -70,12 +70,12 @@ fn check_example(version: ClusterVersion, file: &ExpectFile, example: &str) {
         learners: vec![NodeId(4)],
         ..Configuration::default()
     };
-    let machine = machine(version);
-    let mut stream = SnapshotStream::new(identity(), GROUP, &machine, &configuration);
+    let machine = sample_machine(version);
+    let mut stream = SnapshotStream::new(log_owner(), GROUP, &machine, &configuration);
     let (mut written, mut last) = (Vec::new(), false);
     while !last {
         let piece;
-        (piece, last) = stream.next_piece();
+        (piece, last) = stream.next_chunk();
         written.extend(piece);
     }
     file.assert_eq(&hex_dump::of(&written));

@@ -51,9 +51,9 @@ impl TestLog {
         let releases =
             effects.log_writes.iter().flat_map(|it| self.persistence.write_completed(it.write_id));
         releases
-            .filter_map(
-                |it| if let Deferred::Appended(group, ..) = it { Some(group) } else { None },
-            )
+            .filter_map(|it| {
+                if let DeferredAction::Appended(group, ..) = it { Some(group) } else { None }
+            })
             .collect()
     }
 }

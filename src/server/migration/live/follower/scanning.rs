@@ -20,7 +20,7 @@ use crate::live::fetch::Fetcher;
 use crate::live::notifications::{EventCoverage, Notification, Subscription};
 use crate::live::switch::{CutoverMonitor, TargetPhase};
 use crate::live::topology::{Role, info_field};
-use crate::live::trouble::{LiveError, is_refusal};
+use crate::live::trouble::{LiveError, is_command_denied};
 use crate::live::witnesses::FlushDetector;
 use crate::skipped::{Origin, Reason, Skip};
 
@@ -31,7 +31,6 @@ const ROUNDS_PER_FLUSH_CHECK: u64 = 40;
 /// The number of databases to probe if the source does not list them.
 const DATABASES_MAX: u64 = 1 << 10;
 
-/// The connections and state of one `SCAN`-based import attempt.
 struct Scan {
     fetcher: Fetcher,
     subscription: Option<Subscription>,
@@ -52,22 +51,22 @@ struct CopyState {
 
 impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
-    pub(super) fn scan(&mut self, switch: &mut CutoverMonitor) -> Result<(), LiveError> {
+    pub(super) fn import_by_scan(&mut self, switch: &mut CutoverMonitor) -> Result<(), LiveError> {
         let (fetcher, changes) = (self.open_fetcher()?, Changes::new(self.job.selection.databases));
         let mut scan =
             Scan { fetcher, subscription: None, changes, flush_detector: FlushDetector::default() };
         if self.job.options.dry_run {
-            self.read_all(&mut scan, Pass::Checking)?;
+            self.read_all_databases(&mut scan, Pass::Checking)?;
             self.enter_phase(Phase::Finished);
             return Ok(());
         }
         if !self.job.may_write.load(Ordering::Relaxed) {
-            self.read_all(&mut scan, Pass::Checking)?;
+            self.read_all_databases(&mut scan, Pass::Checking)?;
             self.await_writable(|_| {})?;
         }
         scan.subscription = Subscription::open(&self.shard.primary)?;
         let mut copied: Option<CopyState> = None;
-        for round in (0..).take_while(|_| !self.job.stop.load(Ordering::Relaxed)) {
+        for round in (0..).take_while(|_| !self.job.should_stop.load(Ordering::Relaxed)) {
             let goal = self.target_phase(switch, &mut scan.fetcher.source)?;
             self.verify_source(&mut scan.fetcher.source)?;
             let event_coverage = EventCoverage::sample(&mut scan.fetcher.source)?;
@@ -154,14 +153,14 @@ impl Follower<'_> {
         self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
         scan.flush_detector = FlushDetector::default();
         self.sample_keys(scan)?;
-        self.read_all(scan, Pass::CheckAndWrite)
+        self.read_all_databases(scan, Pass::CheckAndWrite)
     }
 
     /// Samples each database's keys with the first `SCAN` step, which returns mostly the same keys each time.
     fn sample_keys(&self, scan: &mut Scan) -> Result<(), LiveError> {
-        let all = databases(&mut scan.fetcher)?.into_iter();
+        let all = list_databases(&mut scan.fetcher)?.into_iter();
         let listing = all.filter_map(|it| self.job.selection.databases.find(it)).map(|database| {
-            scan.fetcher.select(database.into())?;
+            scan.fetcher.select_database(database.into())?;
             Ok((database, scan_step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
         });
         scan.flush_detector.add(listing.collect::<Result<_, LiveError>>()?);
@@ -178,12 +177,12 @@ impl Follower<'_> {
             self.target.clear(&self.shard.slots, [database])?;
             self.read_database(scan, database.into(), Pass::Writing)?;
         }
-        // Restore the key count, because the first copy and the events have already counted these keys.
+        // Reset the progress count, because these keys were already counted before they were copied again.
         self.status.keys = keys;
         Ok(())
     }
 
-    /// Applies the events of all writes so far.
+    /// Applies the keyspace events of all writes that the source has executed so far.
     fn catch_up(&mut self, scan: &mut Scan, goal: TargetPhase) -> Result<(), LiveError> {
         self.idle_since = self.clock.now();
         if let Some(subscription) = &mut scan.subscription {
@@ -221,16 +220,16 @@ impl Follower<'_> {
                 changes.add_event(database, &key, is_removal);
             }
         }
-        self.status.changes += changes.keys.len() as u64;
+        self.status.change_count += changes.key_states.len() as u64;
         self.apply(changes, fetcher)?;
         Ok(has_barrier)
     }
 
-    fn read_all(&mut self, scan: &mut Scan, pass: Pass) -> Result<(), LiveError> {
+    fn read_all_databases(&mut self, scan: &mut Scan, pass: Pass) -> Result<(), LiveError> {
         self.status.keys = 0;
         self.send_event(Event::SnapshotStarted);
         self.enter_phase(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
-        for database in databases(&mut scan.fetcher)? {
+        for database in list_databases(&mut scan.fetcher)? {
             self.read_database(scan, database, pass)?;
         }
         self.read_libraries(&mut scan.fetcher.source, Origin::Snapshot(self.shard_index))
@@ -245,7 +244,7 @@ impl Follower<'_> {
     ) -> Result<(), LiveError> {
         let mut cursor = b"0".to_vec();
         loop {
-            scan.fetcher.select(database)?;
+            scan.fetcher.select_database(database)?;
             let keys;
             (cursor, keys) = scan_step(&mut scan.fetcher.source, &cursor)?;
             self.read_keys(&mut scan.fetcher, database, &keys, pass)?;
@@ -294,7 +293,7 @@ impl Follower<'_> {
             Reply::Array(all) => {
                 all.into_iter().filter_map(library_code).for_each(|it| libraries.add(it));
             }
-            Reply::Error(error) if is_refusal(&Reply::Error(error.clone())) => {
+            Reply::Error(error) if is_command_denied(&Reply::Error(error.clone())) => {
                 let has_any = match info_field(&source.info("memory")?, "number_of_libraries") {
                     Some(count) => count != "0",
                     None => ErrorCode::from_message(&error) == ErrorCode::Denied,
@@ -308,14 +307,14 @@ impl Follower<'_> {
         }
         if libraries != self.libraries {
             self.libraries = libraries;
-            self.send_event(Event::Libraries(self.libraries.clone()));
+            self.send_event(Event::FunctionLibraries(self.libraries.clone()));
         }
         Ok(())
     }
 }
 
 /// Returns the source's non-empty databases or, if it does not list them, all that `SELECT` accepts.
-fn databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, LiveError> {
+fn list_databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, LiveError> {
     let info = fetcher.source.info("keyspace")?;
     if info.contains("# Keyspace") {
         let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
@@ -323,7 +322,7 @@ fn databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, LiveError> {
     }
     let mut all = vec![0];
     for database in 1..DATABASES_MAX {
-        match fetcher.select(database) {
+        match fetcher.select_database(database) {
             Ok(()) => all.push(database),
             Err(LiveError::Permanent(_) | LiveError::SourceChanged(_)) => break,
             Err(trouble) => return Err(trouble),

@@ -15,11 +15,11 @@ struct Model {
     /// The slot's owner in each epoch, from 0.
     owners: Vec<usize>,
     messages: Vec<SentMessage>,
-    thawed: u32,
-    served: u32,
+    thaw_count: u32,
+    serve_count: u32,
 }
 
-fn group(host: usize) -> GroupId {
+fn group_id(host: usize) -> GroupId {
     GroupId(u32::try_from(host).expect("one of three") + 1)
 }
 
@@ -28,11 +28,11 @@ impl Model {
         let hosts = std::array::from_fn(|at| {
             let mut host = TestGroup::new();
             host.machine =
-                Machine::new(group(at), &(at == 0).then(|| slot(0)).into_iter().collect());
+                Machine::new(group_id(at), &(at == 0).then(|| slot(0)).into_iter().collect());
             host.machine.set_host_metadata(host.slots.encode());
             host
         });
-        Self { hosts, owners: vec![0, 0], messages: Vec::new(), thawed: 0, served: 0 }
+        Self { hosts, owners: vec![0, 0], messages: Vec::new(), thaw_count: 0, serve_count: 0 }
     }
 
     fn adopt(&mut self, at: usize, epoch: usize) {
@@ -40,7 +40,7 @@ impl Model {
         let (owned, lost) = if to == at {
             (vec![slot_run(0, 0, NO_GROUP)], vec![])
         } else {
-            (vec![], vec![slot_run(0, 0, group(to))])
+            (vec![], vec![slot_run(0, 0, group_id(to))])
         };
         self.hosts[at].apply(&Order::Adopt { epoch: epoch as u64, created: 1, owned, lost });
     }
@@ -56,7 +56,7 @@ impl Model {
         let verdict = taker.slots.verdict(slot(0), handover.epoch, &taker.machine);
         self.messages.push(SentMessage::Verdict { to: at, handover, verdict });
         if let SlotState::Arriving(arrival) = taker.state(0) {
-            let mut pieces = giver.machine.export(slot(0)).expect("frozen").contents(arrival.id);
+            let mut pieces = giver.machine.export(slot(0)).expect("frozen").all_chunks(arrival.id);
             let bytes = pieces.next_piece(100).expect("one at least");
             self.messages.push(SentMessage::Piece {
                 to: handover.group,
@@ -73,21 +73,21 @@ impl Model {
             SentMessage::Piece { to, epoch, ref bytes, arrival } => {
                 let taker = &mut self.hosts[to.0 as usize - 1];
                 if taker.apply(&Order::Piece { epoch, bytes }) {
-                    self.served +=
+                    self.serve_count +=
                         u32::from(taker.apply(&Order::Serve { epoch, slot, transfer: arrival }));
                 }
             }
             SentMessage::Verdict { to, handover: of, verdict } => {
                 let giver = &mut self.hosts[to];
-                let SlotState::Frozen { index: freeze } = giver.state(0) else { return };
+                let SlotState::Frozen { log_index: freeze_index } = giver.state(0) else { return };
                 match verdict {
                     _ if giver.slots.handover_of(slot) != Some(of) => {}
                     Verdict::Taken => {
-                        assert!(giver.apply(&Order::Drop { epoch: of.epoch, slot, freeze }));
+                        assert!(giver.apply(&Order::Drop { epoch: of.epoch, slot, freeze_index }));
                     }
                     Verdict::Refused => {
-                        self.thawed +=
-                            u32::from(giver.apply(&Order::Thaw { slot, freeze_index: freeze }));
+                        self.thaw_count +=
+                            u32::from(giver.apply(&Order::Thaw { slot, freeze_index }));
                     }
                     Verdict::Fetching | Verdict::EpochNotReached => {}
                 }
@@ -95,7 +95,7 @@ impl Model {
         }
     }
 
-    fn servers(&self) -> Vec<usize> {
+    fn serving_hosts(&self) -> Vec<usize> {
         (0..3).filter(|&at| self.hosts[at].state(0) == SlotState::Served).collect()
     }
 }
@@ -114,7 +114,7 @@ fn a_slot_is_neither_served_twice_nor_lost_whichever_epochs_groups_skip() {
                 8 if said > 0 => model.deliver(random.usize(..said)),
                 _ => model.export_slot(at),
             }
-            assert!(model.servers().len() <= 1, "seed {seed}: {:?}", model.servers());
+            assert!(model.serving_hosts().len() <= 1, "seed {seed}: {:?}", model.serving_hosts());
         }
         let newest = model.owners.len() - 1;
         for at in (0..3).cycle().take(24) {
@@ -123,9 +123,9 @@ fn a_slot_is_neither_served_twice_nor_lost_whichever_epochs_groups_skip() {
             model.export_slot(at);
             (said..model.messages.len()).for_each(|nth| model.deliver(nth));
         }
-        assert_eq!(model.servers(), [model.owners[newest]], "seed {seed}");
+        assert_eq!(model.serving_hosts(), [model.owners[newest]], "seed {seed}");
         assert!(model.hosts.iter().all(|host| !host.slots.has_moving_slots()), "seed {seed}");
-        (thawed, served) = (thawed + model.thawed, served + model.served);
+        (thawed, served) = (thawed + model.thaw_count, served + model.serve_count);
     }
     assert!(thawed > 100 && served > 100, "{thawed} thawed, {served} served");
 }
