@@ -75,7 +75,7 @@ fn an_older_cluster_takes_a_backup_whole_or_keeps_its_keys() {
 
 #[test]
 fn a_newer_backup_format_is_refused_before_any_key_is_removed() {
-    for (version, write) in [(4, "XGROUP CREATE a g $ MKSTREAM"), (5, "XADD a * field value")] {
+    for (version, write) in [(4, "HSETEX a EX 9999 FIELDS 1 f v"), (5, "XADD a * field value")] {
         let source = testbed().start(ONE);
         let target = testbed().start_with(ONE, &[&format!("--cluster-version-max={version}")]);
         let mut old = connect(&target);
