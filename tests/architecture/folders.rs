@@ -38,7 +38,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     ),
     (
         "src/placement",
-        &["shard_map", "balance", "catalogue", "past", "draft", "master", "planning"],
+        &["shard_map", "balance", "catalogue", "history", "draft", "master", "planning"],
     ),
     (
         "src/raft",
@@ -50,6 +50,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "membership",
             "reads",
             "recovery",
+            "step",
             "hosting",
         ],
     ),
