@@ -90,7 +90,7 @@ pub(super) fn recover(config: LogConfig, disk: &Disk) -> Result<Recovered, LogEr
         match LoadedSnapshot::load(file) {
             Ok(loaded) => recovered.snapshots.push(loaded),
             Err(RecoverError::DamagedSnapshot(_)) => {
-                recovered.mark_snapshot_lost(group, Index(*index))
+                recovered.mark_snapshot_lost(group, Index(*index));
             }
             Err(error) => panic!("{error}"),
         }

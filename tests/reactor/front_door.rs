@@ -410,7 +410,7 @@ impl Door {
                 | Output::ClientMemory { .. }
                 | Output::PurgeMemory => {}
                 Output::PauseKeyRemoval { until } => {
-                    self.cluster.step(at, Input::ClientsPaused { until })
+                    self.cluster.step(at, Input::ClientsPaused { until });
                 }
                 Output::ReportChanges { enabled } => {
                     self.cluster.step(at, Input::TrackChanges { enabled });

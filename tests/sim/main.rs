@@ -57,7 +57,7 @@ impl Trial {
         match happened {
             None => return,
             Some(ClientEvent::Connected { connection }) => {
-                self.core.handle_connected(connection, now)
+                self.core.handle_connected(connection, now);
             }
             Some(ClientEvent::Received { connection, bytes }) => {
                 self.core.handle_bytes(connection, &bytes, now);

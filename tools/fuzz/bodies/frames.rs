@@ -183,7 +183,7 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| Order::SetUsers { version: 1, table: b"users" }.encode(out));
     add(&|out| Order::SetDate { offset_micros: -5 }.encode(out));
     add(&|out| {
-        Message::Transition { epoch, gained_slots: runs(0), lost_slots: runs(50) }.encode(out)
+        Message::Transition { epoch, gained_slots: runs(0), lost_slots: runs(50) }.encode(out);
     });
     add(&|out| Message::Pull { epoch, group, slot, transfer, chunk: 1, quota: 99 }.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));

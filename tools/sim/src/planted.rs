@@ -249,9 +249,7 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "ExecutedSentAgain" => {
             "only servers of earlier releases answer a write so: the client's own tests"
         }
-        "LongCallHoldsCore" => {
-            "a turn takes the same time here whatever it does: the reactor's tests"
-        }
+        "LongCallHoldsCore" => "all simulated turns take the same time: the reactor's tests",
         "RecoveryKeepsOwners" => "the survivor has every committed entry here: the reactor's tests",
         "FullMemoryRefusesFrames" => {
             "takes a deletion at a node that holds more than its memory: the reactor's tests"
