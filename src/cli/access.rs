@@ -119,10 +119,8 @@ mod tests {
         }
         assert_eq!(parse_single_line(b"\t\n a b \n  \r\n").unwrap(), b" a b ");
         assert_eq!(parse_single_line(b"  \n").unwrap(), b"  ");
-        assert!(
-            [&b""[..], b"\n", b" \n ", b"a\nb", &[b'a'; 2_049]]
-                .iter()
-                .all(|saved| parse_single_line(saved).is_none())
-        );
+        for saved in [&b""[..], b"\n", b" \n ", b"a\nb", &[b'a'; 2_049]] {
+            assert_eq!(parse_single_line(saved), None);
+        }
     }
 }

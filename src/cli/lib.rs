@@ -9,7 +9,7 @@ pub mod seconds;
 pub mod table;
 
 use clap::builder::{StringValueParser, TypedValueParser};
-use clap::{Arg, ArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 
 pub use ports::with_default_host;
 use seconds::parse_duration;
@@ -17,6 +17,26 @@ use seconds::parse_duration;
 /// Returns the parser for a node address, which puts a bare port on 127.0.0.1.
 pub fn address_parser() -> impl TypedValueParser<Value = String> {
     StringValueParser::new().map(|text| with_default_host(&text))
+}
+
+/// Defines a command that requires a subcommand, and prints its help if none is given.
+pub fn parent_command(name: &'static str, about: &'static str) -> Command {
+    Command::new(name).about(about).subcommand_required(true).arg_required_else_help(true)
+}
+
+/// Defines a required positional argument.
+pub fn required_arg(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).value_name(placeholder).required(true).help(help)
+}
+
+/// Defines a flag that takes no value.
+pub fn bool_flag(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
+/// Defines a flag that takes a value, which the help shows as `placeholder`.
+pub fn value_flag(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).value_name(placeholder).help(help)
 }
 
 /// A flag that takes a whole number.
@@ -44,10 +64,10 @@ pub fn hex_bytes(text: &[u8]) -> Option<Vec<u8>> {
 
 /// Defines the `--output` flag, which [`is_json`] reads.
 pub fn output_flag() -> Arg {
-    Arg::new("output").long("output").value_parser(["text", "json"]).default_value("text").help(
-        "Output format; json prints one object to standard output, the rest to standard \
-             error",
-    )
+    let help =
+        "Output format; json prints one object to standard output, the rest to standard error";
+    let flag = Arg::new("output").long("output").help(help);
+    flag.value_parser(["text", "json"]).default_value("text")
 }
 
 /// Returns whether `--output json` was given.

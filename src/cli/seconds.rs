@@ -93,15 +93,11 @@ mod tests {
     fn human_readable_durations_parse() {
         let texts = ["5m", "5MIN", "5 min", "300", "1h30m", "500ms", "1.5h", "never", "0"];
         assert_eq!(texts.map(|it| parse(it).unwrap()), [300, 300, 300, 300, 5_400, 1, 5_400, 0, 0]);
-        assert_eq!(
-            [parse("6months"), parse("2D"), parse_setting("5M")],
-            [15_780_096, 172_800, 300].map(Ok)
-        );
-        assert!(
-            ["", "soon", "-5m", "999years", "6M", "6 M", "1Y6M", "1M2d"]
-                .iter()
-                .all(|it| parse(it).is_err())
-        );
+        let parsed = [parse("6months"), parse("2D"), parse_setting("5M")];
+        assert_eq!(parsed, [15_780_096, 172_800, 300].map(Ok));
+        for bad in ["", "soon", "-5m", "999years", "6M", "6 M", "1Y6M", "1M2d"] {
+            assert!(parse(bad).is_err(), "{bad}");
+        }
         assert!([0, 90, 86_400, u32::MAX].iter().all(|&it| parse(&format(it)) == Ok(it)));
     }
 

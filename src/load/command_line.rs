@@ -403,10 +403,8 @@ mod tests {
         let options =
             build_options(&parse_args("--value-size 1KiB --read-percent 90"), Access::default());
         assert_eq!(options.targets, ["127.0.0.1:7", "a:8"]);
-        assert_eq!(
-            (options.value_size, options.workload, options.read_percent),
-            (1_024, Workload::Mixed, 90)
-        );
+        assert_eq!(options.value_size, 1_024);
+        assert_eq!((options.workload, options.read_percent), (Workload::Mixed, 90));
         assert!(value_size("2MiB").is_err() && ports::parse_target("host").is_err());
     }
 
@@ -424,13 +422,11 @@ mod tests {
                 parse_args(&format!("--workload {workload} --read-percent {percent}")).check();
             assert_eq!(checked.is_ok(), fits, "{workload} {percent}: {checked:?}");
         }
-        assert_eq!(parse_args("--workload get").unused_options(), ["elements"]);
-        assert_eq!(
-            parse_args("--workload get --no-preload").unused_options(),
-            ["elements", "value_size"]
-        );
-        assert_eq!(parse_args("--workload set").unused_options(), ["value_size"]);
-        assert!(parse_args("--workload list").unused_options().is_empty());
+        let unused = |line| parse_args(line).unused_options();
+        assert_eq!(unused("--workload get"), ["elements"]);
+        assert_eq!(unused("--workload get --no-preload"), ["elements", "value_size"]);
+        assert_eq!(unused("--workload set"), ["value_size"]);
+        assert!(unused("--workload list").is_empty());
     }
 
     #[test]

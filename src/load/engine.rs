@@ -73,16 +73,11 @@ impl<'a, C: Client> Engine<'a, C> {
         for number in 0..options.connections {
             let rest = usize::from(number < options.in_flight % options.connections);
             let outstanding_max = options.in_flight / options.connections + rest;
-            clients.push(ClientState {
-                client: C::new(options, number),
-                outstanding: 0,
-                outstanding_max,
-            });
+            let client = C::new(options, number);
+            clients.push(ClientState { client, outstanding: 0, outstanding_max });
         }
-        let unused = PendingCommand {
-            plan: Generator::new(options, typed).preload_command(0),
-            started_at: Time(0),
-        };
+        let plan = Generator::new(options, typed).preload_command(0);
+        let unused = PendingCommand { plan, started_at: Time(0) };
         let places = u32::try_from(options.in_flight).expect("checked: 10 million at most");
         let clock = Clock::new();
         let recorder = match &options.history_path {
@@ -162,7 +157,7 @@ impl<'a, C: Client> Engine<'a, C> {
         let start = self.clock.now();
         self.warmup_end = start + self.options.warmup;
         let mut end = self.warmup_end + self.options.duration;
-        let mut seconds_of = ProgressTimer { next_at: start + SECOND, last_at: start, last_ops: 0 };
+        let mut timer = ProgressTimer { next_at: start + SECOND, last_at: start, last_ops: 0 };
         let mut cpu_before = None;
         let mut intended = start;
         while self.clock.now() < end || self.in_flight > 0 || intended < end {
@@ -174,10 +169,8 @@ impl<'a, C: Client> Engine<'a, C> {
                 Some(rate) => self.fill_open_loop(now, end, rate, start, &mut intended),
                 None => self.fill_closed_loop(now, end, &mut intended),
             };
-            self.poll_once(wake.min(seconds_of.next_at));
-            if self.clock.now() >= seconds_of.next_at
-                && !goes_on(self.progress(start, &mut seconds_of))
-            {
+            self.poll_once(wake.min(timer.next_at));
+            if self.clock.now() >= timer.next_at && !goes_on(self.progress(start, &mut timer)) {
                 end = end.min(self.clock.now());
                 // An open loop that is behind schedule drops the commands that it has not started.
                 intended = end;
@@ -301,9 +294,8 @@ impl<'a, C: Client> Engine<'a, C> {
             self.free_tickets.push(place);
             driven.outstanding -= 1;
             self.in_flight -= 1;
-            if let CommandResult::Completed(Completion {
-                outcome: Outcome::Applied(applied), ..
-            }) = &ended
+            if let CommandResult::Completed(completion) = &ended
+                && let Outcome::Applied(applied) = &completion.outcome
             {
                 self.generator.handle_reply(slot.plan, applied);
             }
@@ -315,54 +307,51 @@ impl<'a, C: Client> Engine<'a, C> {
         }
     }
 
-    fn progress(&mut self, start: Time, seconds_of: &mut ProgressTimer) -> Progress {
+    fn progress(&mut self, start: Time, timer: &mut ProgressTimer) -> Progress {
         let now = self.clock.now();
-        let tally = &mut self.stats;
-        let span = to_seconds(now.since(seconds_of.last_at));
+        let stats = &mut self.stats;
+        let span = to_seconds(now.since(timer.last_at));
         let progress = Progress {
             elapsed_s: to_seconds(now.since(start)),
-            ops_per_s: per_second(tally.ops - seconds_of.last_ops, span),
-            p50_us: tally.recent_latencies.value_at_quantile(0.5),
-            p99_us: tally.recent_latencies.value_at_quantile(0.99),
-            errors: tally.errors,
-            unknown: tally.unknown_outcomes,
+            ops_per_s: per_second(stats.ops - timer.last_ops, span),
+            p50_us: stats.recent_latencies.value_at_quantile(0.5),
+            p99_us: stats.recent_latencies.value_at_quantile(0.99),
+            errors: stats.errors,
+            unknown: stats.unknown_outcomes,
             in_flight: self.in_flight,
             warmup: now < self.warmup_end,
         };
-        tally.merge_recent();
-        *seconds_of = ProgressTimer {
-            next_at: seconds_of.next_at + SECOND,
-            last_at: now,
-            last_ops: tally.ops,
-        };
+        stats.merge_recent();
+        *timer =
+            ProgressTimer { next_at: timer.next_at + SECOND, last_at: now, last_ops: stats.ops };
         progress
     }
 
     fn report(&mut self, end: Time, cpu: Micros) -> Report {
         self.stats.merge_recent();
-        let tally = &mut self.stats;
-        let latencies = std::mem::replace(&mut tally.earlier_latencies, latency_histogram());
-        let span = to_seconds(tally.last_reply_at.max(end).since(self.warmup_end));
+        let stats = &mut self.stats;
+        let latencies = std::mem::replace(&mut stats.earlier_latencies, latency_histogram());
+        let span = to_seconds(stats.last_reply_at.max(end).since(self.warmup_end));
         let counters = || self.clients.iter().map(|driven| driven.client.counters());
         Report {
             r#loop: if self.options.rate.is_some() { "open" } else { "closed" },
             protocol: self.options.protocol.name(),
             nodes: self.clients[0].client.server_count(),
-            ops: tally.ops,
-            ops_per_s: per_second(tally.ops, span),
+            ops: stats.ops,
+            ops_per_s: per_second(stats.ops, span),
             p50_us: latencies.value_at_quantile(0.5),
             p99_us: latencies.value_at_quantile(0.99),
             p999_us: latencies.value_at_quantile(0.999),
             max_us: latencies.max(),
-            errors: tally.errors,
-            unknown: tally.unknown_outcomes,
-            reads: tally.reads,
-            writes: tally.ops - tally.reads,
+            errors: stats.errors,
+            unknown: stats.unknown_outcomes,
+            reads: stats.reads,
+            writes: stats.ops - stats.reads,
             cpu_s: to_seconds(cpu),
             duration_s: span,
             frames_repeated: counters().map(|counters| counters.frames_repeated).sum(),
             connections_lost: counters().map(|counters| counters.connections_lost).sum(),
-            first_failure: tally.first_failure.take(),
+            first_failure: stats.first_failure.take(),
             latencies,
         }
     }
@@ -421,17 +410,15 @@ impl RunStats {
     /// Counts the command if it failed, and returns whether it did.
     fn record_failure(&mut self, ended: &CommandResult<'_>) -> bool {
         let (count, failure) = match ended {
-            CommandResult::Completed(Completion { outcome: Outcome::Applied(_), .. }) => {
-                return false;
-            }
-            CommandResult::Completed(Completion { outcome: Outcome::Rejected(reason), .. }) => {
-                (&mut self.errors, format!("rejected: {reason}"))
-            }
-            CommandResult::Completed(Completion { outcome: Outcome::Unknown(doubt), .. }) => {
-                (&mut self.unknown_outcomes, format!("outcome unknown: {doubt}"))
-            }
-            CommandResult::Refused { message: words, .. } => {
-                (&mut self.errors, format!("rejected: {words}"))
+            CommandResult::Completed(completion) => match &completion.outcome {
+                Outcome::Applied(_) => return false,
+                Outcome::Rejected(reason) => (&mut self.errors, format!("rejected: {reason}")),
+                Outcome::Unknown(doubt) => {
+                    (&mut self.unknown_outcomes, format!("outcome unknown: {doubt}"))
+                }
+            },
+            CommandResult::Refused { message, .. } => {
+                (&mut self.errors, format!("rejected: {message}"))
             }
         };
         *count += 1;

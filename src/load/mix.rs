@@ -53,18 +53,14 @@ impl Generator {
     pub(super) fn new(options: &LoadOptions, typed_workload: Option<TypeWorkload>) -> Self {
         let mut random = fastrand::Rng::with_seed(options.seed);
         let length = options.value_size + DISTINCT_VALUES;
+        let prefix = typed_workload.map_or(STRING_KEY_PREFIX, TypeWorkload::prefix);
         Self {
             workload: options.workload,
             read_percent: options.read_percent,
             typed_workload,
             is_native_protocol: options.protocol == Protocol::Native,
             buffer: Vec::new(),
-            keys: Keys::new(
-                typed_workload.map_or(STRING_KEY_PREFIX, TypeWorkload::prefix),
-                options.key_count,
-                options.distribution,
-                &options.slot_ranges,
-            ),
+            keys: Keys::new(prefix, options.key_count, options.distribution, &options.slot_ranges),
             value_size: options.value_size,
             value_pool: (0..length).map(|_| random.alphanumeric() as u8).collect(),
             random,
@@ -74,12 +70,8 @@ impl Generator {
 
     pub(super) fn next_plan(&mut self) -> CommandPlan {
         if let Some(key_index) = self.keys_to_shrink.pop() {
-            return CommandPlan {
-                key_index,
-                kind: CommandKind::ShrinkValue,
-                value_offset: 0,
-                element: 0,
-            };
+            let kind = CommandKind::ShrinkValue;
+            return CommandPlan { key_index, kind, value_offset: 0, element: 0 };
         }
         let kind = match self.workload {
             Workload::Append => CommandKind::Append,
@@ -88,12 +80,8 @@ impl Generator {
             Workload::Put | Workload::Mixed => CommandKind::Put,
         };
         let value_offset = self.random.usize(0..DISTINCT_VALUES);
-        CommandPlan {
-            key_index: self.keys.random_index(&mut self.random),
-            kind,
-            value_offset,
-            element: self.random_element(),
-        }
+        let key_index = self.keys.random_index(&mut self.random);
+        CommandPlan { key_index, kind, value_offset, element: self.random_element() }
     }
 
     pub(super) fn preload_writes(&self) -> u64 {
@@ -107,12 +95,8 @@ impl Generator {
         // With a Redis data type, use an even `value_offset`: an odd one makes the set workload send `SREM`.
         let value_offset =
             self.random.usize(0..DISTINCT_VALUES) & !usize::from(self.typed_workload.is_some());
-        CommandPlan {
-            key_index,
-            kind: CommandKind::Put,
-            value_offset,
-            element: element.try_into().expect("below `elements`"),
-        }
+        let element = element.try_into().expect("below `elements_per_key`");
+        CommandPlan { key_index, kind: CommandKind::Put, value_offset, element }
     }
 
     fn random_element(&mut self) -> u32 {
@@ -137,11 +121,8 @@ impl Generator {
                 Operands { key, value, element_index: choice.element, score: choice.value_offset };
             self.buffer.clear();
             typed.encode_command(access, self.is_native_protocol, &operands, &mut self.buffer);
-            return submit(Command::Call {
-                key,
-                call: &self.buffer,
-                reads: access == Operation::Read,
-            });
+            let reads = access == Operation::Read;
+            return submit(Command::Call { key, call: &self.buffer, reads });
         }
         submit(match choice.kind {
             CommandKind::Get => Command::Get { key },

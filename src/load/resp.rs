@@ -127,12 +127,9 @@ impl Client for RespClient {
 
     fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>) {
         self.now = self.now.max(now);
-        let (key, reads) = (
-            command.key(),
-            matches!(command, Command::Get { .. } | Command::Call { reads: true, .. }),
-        );
-        let slot = if self.is_cluster { Slot::of_key(key) } else { Slot::default() };
-        let kind = RequestKind::Command { ticket, slot, is_read: reads };
+        let is_read = matches!(command, Command::Get { .. } | Command::Call { reads: true, .. });
+        let slot = if self.is_cluster { Slot::of_key(command.key()) } else { Slot::default() };
+        let kind = RequestKind::Command { ticket, slot, is_read };
         let awaited = PendingRequest { kind, deadline: now + self.timeout, redirects: 0 };
         match command {
             Command::Get { key } => self.send(awaited, &[b"GET", key]),
@@ -252,10 +249,10 @@ impl RespClient {
         }
     }
 
-    fn resend(&mut self, at: usize, stray: &QueuedRetry) {
+    fn resend(&mut self, at: usize, retry: &QueuedRetry) {
         self.counters.frames_repeated += 1;
         self.schedule_send(at);
-        self.links[at].enqueue_retry(stray);
+        self.links[at].enqueue_retry(retry);
     }
 
     /// Returns the index of the link that a request should be sent on, if known.
@@ -280,11 +277,8 @@ impl RespClient {
             self.counters.connections += 1;
             link.connection = Some(connection);
             if let Some((user, password)) = self.credentials.as_ref().map(Credentials::parts) {
-                let awaited = PendingRequest {
-                    kind: RequestKind::Login,
-                    deadline: self.now + self.timeout,
-                    redirects: 0,
-                };
+                let deadline = self.now + self.timeout;
+                let awaited = PendingRequest { kind: RequestKind::Login, deadline, redirects: 0 };
                 link.enqueue(awaited, &[b"AUTH", user, password]);
             }
             let address = link.address.clone();
@@ -307,15 +301,14 @@ impl RespClient {
                 if self.is_cluster { &[b"CLUSTER", b"SLOTS"] } else { &[b"PING"] };
             self.send(awaited, question);
         }
-        for stray in std::mem::take(&mut self.retry_queue) {
-            match (stray.pending_request.kind, self.route(stray.pending_request.kind)) {
-                (RequestKind::Command { ticket, .. }, _)
-                    if stray.pending_request.deadline <= self.now =>
-                {
+        for retry in std::mem::take(&mut self.retry_queue) {
+            let PendingRequest { kind, deadline, .. } = retry.pending_request;
+            match (kind, self.route(kind)) {
+                (RequestKind::Command { ticket, .. }, _) if deadline <= self.now => {
                     self.complete_locally(ticket, Outcome::Rejected(Rejection::TimedOut));
                 }
-                (_, Some(at)) => self.resend(at, &stray),
-                (_, None) => self.retry_queue.push(stray),
+                (_, Some(at)) => self.resend(at, &retry),
+                (_, None) => self.retry_queue.push(retry),
             }
         }
         if !self.retry_queue.is_empty() {
@@ -342,14 +335,14 @@ impl RespClient {
     /// Requeues or fails the commands of a lost connection, and moves on to another server.
     fn on_link_lost(&mut self, at: usize) {
         self.counters.connections_lost += 1;
-        for (stray, was_sent) in self.links[at].reset() {
-            match stray.pending_request.kind {
+        for (retry, was_sent) in self.links[at].reset() {
+            match retry.pending_request.kind {
                 RequestKind::Login => {}
                 RequestKind::Probe => self.probe_state = ProbeState::NeedsSend,
                 RequestKind::Command { ticket, is_read: false, .. } if was_sent => {
                     self.complete_locally(ticket, Outcome::Unknown(Doubt::TimedOut));
                 }
-                RequestKind::Command { .. } => self.retry_queue.push(stray),
+                RequestKind::Command { .. } => self.retry_queue.push(retry),
             }
         }
         if self.next_server % self.links.len() == at {
@@ -399,23 +392,23 @@ impl RespClient {
         if moved.is_none() && !is_later {
             return false;
         }
-        let mut stray = link.copy_for_retry(reply);
+        let mut retry = link.copy_for_retry(reply);
         self.schedule_probe();
         let Some((slot, address)) = moved else {
-            self.retry_queue.push(stray);
+            self.retry_queue.push(retry);
             self.back_off();
             return true;
         };
         self.counters.redirects += 1;
         let named = self.link_to(address);
         self.slot_owners[slot.position()] = owner_index(named);
-        stray.pending_request.redirects += 1;
-        if stray.pending_request.redirects > REDIRECTS_MAX {
-            stray.pending_request.redirects = 0;
-            self.retry_queue.push(stray);
+        retry.pending_request.redirects += 1;
+        if retry.pending_request.redirects > REDIRECTS_MAX {
+            retry.pending_request.redirects = 0;
+            self.retry_queue.push(retry);
             self.back_off();
         } else {
-            self.resend(named, &stray);
+            self.resend(named, &retry);
         }
         true
     }

@@ -22,12 +22,25 @@ fn options(targets: &[String]) -> LoadOptions {
     }
 }
 
+fn run_clean(options: &LoadOptions) -> Report {
+    let report = run(options, &mut |_| {}).expect("it serves");
+    assert!(report.is_clean(), "{report}");
+    report
+}
+
+fn check_history(path: &std::path::Path) -> History {
+    let history = History::read(&std::fs::read(path).expect("written")[..]).expect("as written");
+    for finding in check(&history.records) {
+        assert!(finding.is_clean(), "{finding}");
+    }
+    history
+}
+
 #[test]
 fn closed_loop_counts_its_commands() {
     let served = Served::start(1, Faults::default());
     let options = LoadOptions { workload: Workload::Mixed, ..options(&served.addresses) };
-    let report = run(&options, &mut |_| {}).expect("it serves");
-    assert!(report.is_clean(), "{report}");
+    let report = run_clean(&options);
     assert_eq!((report.r#loop, report.nodes), ("closed", 3));
     assert_eq!(report.ops, report.reads + report.writes);
     assert!(report.reads > 0 && report.writes > 0, "{report}");
@@ -41,8 +54,7 @@ fn closed_loop_counts_its_commands() {
 fn open_loop_starts_commands_at_its_rate() {
     let served = Served::start(2, Faults::default());
     let options = LoadOptions { rate: Some(2_000), ..options(&served.addresses) };
-    let report = run(&options, &mut |_| {}).expect("it serves");
-    assert!(report.is_clean(), "{report}");
+    let report = run_clean(&options);
     assert_eq!((report.r#loop, report.ops), ("open", 200));
 }
 
@@ -56,8 +68,7 @@ fn appended_values_stay_bounded() {
         in_flight: 6,
         ..options(&served.addresses)
     };
-    let report = run(&options, &mut |_| {}).expect("it serves");
-    assert!(report.is_clean(), "{report}");
+    run_clean(&options);
     let longest = served.stop().store.values().map(Vec::len).max().expect("written");
     assert!(longest <= 1_024 + 7 * 200, "{longest}");
 }
@@ -88,13 +99,9 @@ fn history_records_every_command_and_passes_the_check() {
         ..options(&served.addresses)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
-    let file = std::fs::File::open(&path).expect("written");
-    let history = History::read(std::io::BufReader::new(file)).expect("as written");
+    let history = check_history(&path);
     // Preload writes are recorded in the history but not counted in the report.
     assert_eq!(history.records.len() as u64, report.ops + options.key_count);
-    for finding in check(&history.records) {
-        assert!(finding.is_clean(), "{finding}");
-    }
     let nowhere = LoadOptions { history_path: Some(folder.path().join("no/file")), ..options };
     let error = run(&nowhere, &mut |_| {}).expect_err("no such folder");
     assert!(error.to_string().starts_with("cannot write the history "), "{error}");
@@ -123,16 +130,12 @@ fn follows_redis_cluster_redirects() {
     let served = redis::RunningServers::start(3, redis::FakeRedis::default());
     let options =
         LoadOptions { workload: Workload::Mixed, ..redis_options(&served, Protocol::RespCluster) };
-    let report = run(&options, &mut |_| {}).expect("it serves");
-    assert!(report.is_clean(), "{report}");
+    let report = run_clean(&options);
     assert_eq!((report.protocol, report.nodes), ("resp-cluster", 3));
     let redis = served.stop();
     assert_eq!(redis.store.len(), 500);
-    assert!(
-        redis.slot_map_replies > 3,
-        "each client asks again once a slot has moved: {}",
-        redis.slot_map_replies
-    );
+    let replies = redis.slot_map_replies;
+    assert!(replies > 3, "each client asks again once a slot has moved: {replies}");
     // Only the commands in flight at the first `MOVED` are redirected. Later ones go straight to the right server.
     assert!((1..500).contains(&redis.moved_replies), "{}", redis.moved_replies);
 }
@@ -154,11 +157,7 @@ fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.unknown > 0 && report.errors == 0 && report.ops > 0, "{report}");
-    let file = std::fs::File::open(&path).expect("written");
-    let history = History::read(std::io::BufReader::new(file)).expect("as written");
-    for finding in check(&history.records) {
-        assert!(finding.is_clean(), "{finding}");
-    }
+    check_history(&path);
 }
 
 #[test]

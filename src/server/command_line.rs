@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, Command};
 use sunstar_cli::access::AccessFlags;
+use sunstar_cli::parent_command;
 
 use super::config::{self, sources, synonyms};
 use super::node::{check, recover_password, recover_quorum, start};
@@ -59,38 +60,34 @@ fn with_flag_suggestion(
 }
 
 pub(crate) fn command() -> Command {
-    Command::new("sunstar")
-        .version(VERSION.as_str())
-        .long_version(LONG_VERSION.as_str())
-        .about("A linearizable, durable, sharded key-value server: thread-per-core, io_uring, Raft")
-        .after_help(EXAMPLES)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .arg(
-            sources::config_flag()
-                .help("Read settings from this TOML file; may also follow the command"),
-        )
-        .subcommand(start::command())
-        .subcommand(dev::command())
-        .subcommands(keys::commands())
-        .subcommand(load::command_line::command("bench"))
-        .subcommand(migration::import_command())
-        .subcommand(backup::export_command())
-        .subcommand(ctl::command())
-        .subcommand(config::commands::command())
-        .subcommand(inspect::command())
-        .subcommand(recover_password::command())
-        .subcommand(recover_quorum::command())
-        .subcommand(check::command())
-        .subcommand(generate::command())
-        .subcommand(Command::new("version").about("Show the version"))
-        .mut_subcommands(|it| {
-            if REMOTE_COMMANDS.contains(&it.get_name()) {
-                AccessFlags::augment_args(it)
-            } else {
-                it
-            }
-        })
+    parent_command(
+        "sunstar",
+        "A linearizable, durable, sharded key-value server: thread-per-core, io_uring, Raft",
+    )
+    .version(VERSION.as_str())
+    .long_version(LONG_VERSION.as_str())
+    .after_help(EXAMPLES)
+    .arg(
+        sources::config_flag()
+            .help("Read settings from this TOML file; may also follow the command"),
+    )
+    .subcommand(start::command())
+    .subcommand(dev::command())
+    .subcommands(keys::commands())
+    .subcommand(load::command_line::command("bench"))
+    .subcommand(migration::import_command())
+    .subcommand(backup::export_command())
+    .subcommand(ctl::command())
+    .subcommand(config::commands::command())
+    .subcommand(inspect::command())
+    .subcommand(recover_password::command())
+    .subcommand(recover_quorum::command())
+    .subcommand(check::command())
+    .subcommand(generate::command())
+    .subcommand(Command::new("version").about("Show the version"))
+    .mut_subcommands(|it| {
+        if REMOTE_COMMANDS.contains(&it.get_name()) { AccessFlags::augment_args(it) } else { it }
+    })
 }
 
 /// The subcommands that connect to a cluster, and therefore accept credential and TLS flags.
@@ -187,11 +184,8 @@ mod tests {
         assert_eq!(name("sunstar del a").unwrap(), "delete");
         assert_eq!(name("sunstar dev --data-dir d --cpuset 0 --io-backend epoll").unwrap(), "dev");
         assert_eq!(name("sunstar bench").unwrap(), "bench");
-        assert_eq!(
-            name("sunstar bench --protocol resp"),
-            None,
-            "port 6379 may be somebody's Redis"
-        );
+        let without_target = name("sunstar bench --protocol resp");
+        assert_eq!(without_target, None, "port 6379 may be somebody's Redis");
     }
 
     #[test]

@@ -8,30 +8,25 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
 use sunstar_cli::failure::Failure;
+use sunstar_cli::parent_command;
 
 pub(super) fn command() -> Command {
     let shell = Arg::new("SHELL").required(true).value_parser(value_parser!(Shell));
     let directory = Arg::new("DIR").required(true).value_parser(value_parser!(PathBuf));
-    Command::new("generate")
-        .about("Generate shell completions or man pages")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(
-            Command::new("completions")
-                .about("Print a completion script")
-                .arg(shell.help("The shell that will load the script")),
-        )
-        .subcommand(
-            Command::new("man")
-                .about("Write a man page for each command")
-                .arg(directory.help("Directory for the pages; created if missing")),
-        )
+    parent_command("generate", "Generate shell completions or man pages").subcommands([
+        Command::new("completions")
+            .about("Print a completion script")
+            .arg(shell.help("The shell that will load the script")),
+        Command::new("man")
+            .about("Write a man page for each command")
+            .arg(directory.help("Directory for the pages; created if missing")),
+    ])
 }
 
 pub(super) fn run(program: Command, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match matches.subcommand().expect("a command is required") {
         ("man", matches) => {
-            man_pages(program, matches.get_one::<PathBuf>("DIR").expect("required"))?
+            man_pages(program, matches.get_one::<PathBuf>("DIR").expect("required"))?;
         }
         (_, matches) => print_completions(program, *matches.get_one("SHELL").expect("required"))?,
     }

@@ -63,7 +63,7 @@ fn permits_names(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
                 match subtree[..] {
                     [base, ..] if name_type(base) != name_type(name) => {}
                     [base] => {
-                        *is_listed.get_or_insert(false) |= subtree_covers(base, name, is_excluded)?
+                        *is_listed.get_or_insert(false) |= subtree_covers(base, name, is_excluded)?;
                     }
                     _ => return None,
                 }

@@ -124,11 +124,9 @@ impl NodeTls {
         let mut outgoing = client::config(nodes.clone(), Some(own.clone()));
         // Also offer HTTP, because a proxy in front of an admin port rejects clients with no common ALPN protocol.
         outgoing.alpn_protocols = vec![NODE_ALPN.to_vec(), b"http/1.1".to_vec()];
+        let peer_resolver = Resolver { node_cert: own.clone(), public_cert: own.clone() };
         Ok(Self {
-            peer_config: server_config(
-                Resolver { node_cert: own.clone(), public_cert: own.clone() },
-                nodes,
-            ),
+            peer_config: server_config(peer_resolver, nodes),
             client_config: server_config(Resolver { node_cert: own, public_cert: public }, clients),
             diagnostics: Arc::new(review),
             connector: outgoing.into(),
@@ -242,9 +240,8 @@ impl ResolvesServerCert for Resolver {
 }
 
 fn server_tunnel(config: &Arc<ServerConfig>) -> Tunnel {
-    Tunnel::new(
-        ServerConnection::new(config.clone()).expect("the fragment size is the default").into(),
-    )
+    let connection = ServerConnection::new(config.clone());
+    Tunnel::new(connection.expect("the fragment size is the default").into())
 }
 
 fn server_config(own: Resolver, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {

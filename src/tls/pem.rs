@@ -24,11 +24,9 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
     let certificates = load_certificates(chain)?;
     let secret = PrivateKeyDer::from_pem_slice(&read_pem_file(key)?).map_err(|_| {
-        TlsError::new(
-            key,
-            "it holds no unencrypted private key in PEM: convert it with \
-             `openssl pkey -in FILE -out key.pem`, or `openssl pkcs12 -in FILE -noenc -out key.pem`",
-        )
+        let cause = "it holds no unencrypted private key in PEM: convert it with \
+             `openssl pkey -in FILE -out key.pem`, or `openssl pkcs12 -in FILE -noenc -out key.pem`";
+        TlsError::new(key, cause)
     })?;
     let signer = provider().key_provider.load_private_key(secret);
     let signer = signer.map_err(|_| TlsError::for_path(key)(CertError::UnsupportedKey.into()))?;
@@ -52,10 +50,8 @@ pub(crate) fn load_ca_file(path: &Path) -> Result<Arc<Authorities>, TlsError> {
 }
 
 pub(crate) fn trusted_certs(path: &Path) -> Result<Vec<TrustedCert>, TlsError> {
-    load_certificates(path)?
-        .into_iter()
-        .map(|it| TrustedCert::new(it).map_err(TlsError::for_path(path)))
-        .collect()
+    let certificates = load_certificates(path)?.into_iter();
+    certificates.map(|it| TrustedCert::new(it).map_err(TlsError::for_path(path))).collect()
 }
 
 /// Whether a public key is a point without its second coordinate, which TLS 1.3 does not allow.
@@ -69,11 +65,9 @@ fn load_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErr
     let found =
         CertificateDer::pem_slice_iter(&read_pem_file(path)?).collect::<Result<Vec<_>, _>>();
     found.ok().filter(|found| !found.is_empty()).ok_or_else(|| {
-        TlsError::new(
-            path,
-            "it holds no certificate in PEM, or a damaged one: check it with \
-             `openssl x509 -in FILE`, which also converts DER",
-        )
+        let cause = "it holds no certificate in PEM, or a damaged one: check it with \
+             `openssl x509 -in FILE`, which also converts DER";
+        TlsError::new(path, cause)
     })
 }
 
@@ -82,19 +76,13 @@ fn read_pem_file(path: &Path) -> Result<Vec<u8>, TlsError> {
     let mut bytes = Vec::new();
     let read =
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| TlsError::new(path, format!("it cannot be read: {error}")))? as u64
-        > FILE_BYTES_MAX
-    {
-        return Err(TlsError::new(
-            path,
-            format!("it has more than {FILE_BYTES_MAX} bytes: is it the right file?"),
-        ));
+    read.map_err(|error| TlsError::new(path, format!("it cannot be read: {error}")))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        let cause = format!("it has more than {FILE_BYTES_MAX} bytes: is it the right file?");
+        return Err(TlsError::new(path, cause));
     }
     // PEM is ASCII, so dropping zero and non-ASCII bytes also decodes UTF-16.
     bytes.retain(|byte| (1..0x80).contains(byte));
-    Ok(bytes
-        .split(|byte| b"\r\n".contains(byte))
-        .map(<[u8]>::trim_ascii)
-        .collect::<Vec<_>>()
-        .join(&b'\n'))
+    let lines = bytes.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii);
+    Ok(lines.collect::<Vec<_>>().join(&b'\n'))
 }

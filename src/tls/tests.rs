@@ -1,7 +1,7 @@
 //! Tests of certificate rejection, and of TLS sessions without sockets.
 
 use std::io::ErrorKind::ConnectionAborted;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
@@ -31,6 +31,14 @@ fn load(certificate: &Path, key: &Path, ca: &Authority) -> Result<NodeTls, TlsEr
 }
 
 const HOSTS: &[&str] = &["a.example", "::1"];
+
+/// Creates a CA in a temporary directory, and a file with a key and a certificate for `HOSTS`.
+fn issue_node_cert() -> (tempfile::TempDir, Authority, PathBuf) {
+    let directory = tempfile::tempdir().unwrap();
+    let ca = Authority::new(directory.path(), "ca");
+    let file = ca.issue("node", HOSTS);
+    (directory, ca, file)
+}
 
 /// Sends `message` from client to server in small fragments, and returns what the server decrypts.
 fn send_fragmented(mut client: Tunnel, server: &mut Tunnel, message: &[u8]) -> io::Result<Vec<u8>> {
@@ -66,16 +74,13 @@ fn invalid_node_certificates_fail_to_load() {
         let error = load(&file, &file, &ca).unwrap_err();
         assert!(error.path == file && error.cause.contains(cause), "{error}");
     }
-    assert!(
-        load(&good, &ca.issue("second", HOSTS), &ca).unwrap_err().cause.contains("does not match")
-    );
+    let error = load(&good, &ca.issue("second", HOSTS), &ca).unwrap_err();
+    assert!(error.cause.contains("does not match"));
 }
 
 #[test]
 fn pem_files_with_bom_or_indentation_are_read() {
-    let directory = tempfile::tempdir().unwrap();
-    let ca = Authority::new(directory.path(), "ca");
-    let file = ca.issue("node", HOSTS);
+    let (_directory, ca, file) = issue_node_cert();
     let text = format!("\u{feff}{}", fs::read_to_string(&file).unwrap().replace('\n', " \r\n  "));
     for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
         fs::write(&file, bytes).unwrap();
@@ -85,28 +90,19 @@ fn pem_files_with_bom_or_indentation_are_read() {
 
 #[test]
 fn nodes_verify_each_other() {
-    let directory = tempfile::tempdir().unwrap();
-    let ca = Authority::new(directory.path(), "ca");
-    let file = ca.issue("node", HOSTS);
+    let (_directory, ca, file) = issue_node_cert();
     let node = load(&file, &file, &ca).unwrap();
     let (mut server, message) = (node.accept_node(), vec![7; 100_000]);
-    assert_eq!(
-        send_fragmented(node.connector.connect("a.example:1").unwrap(), &mut server, &message)
-            .unwrap(),
-        message
-    );
+    let client = node.connector.connect("a.example:1").unwrap();
+    assert_eq!(send_fragmented(client, &mut server, &message).unwrap(), message);
     assert!(server.check_name("[::1]:9").is_ok() && server.check_name("b.example:1").is_err());
 
     let bare = ClientTls::from_files(&ca.file, None).unwrap();
     let attempt =
         |address, mut server| send_fragmented(bare.connect(address).unwrap(), &mut server, b"x");
     assert_eq!(attempt("a.example:1", node.accept_client()).unwrap(), b"x");
-    assert!(
-        attempt("a.example:1", node.accept_node()).unwrap_err().to_string().contains("required")
-    );
-    assert!(
-        attempt("b.example:1", node.accept_client()).unwrap_err().to_string().contains("b.example")
-    );
+    forms::assert_refused(attempt("a.example:1", node.accept_node()), &["required"]);
+    forms::assert_refused(attempt("b.example:1", node.accept_client()), &["b.example"]);
 }
 
 /// The number of records that a test session may encrypt with one key.
@@ -129,9 +125,7 @@ fn with_record_limit(suite: SupportedCipherSuite) -> SupportedCipherSuite {
 
 /// A client and a server that have exchanged one record of content each.
 fn tunnel_pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
-    let directory = tempfile::tempdir().unwrap();
-    let ca = Authority::new(directory.path(), "ca");
-    let file = ca.issue("node", HOSTS);
+    let (_directory, ca, file) = issue_node_cert();
     let cipher_suites = provider().cipher_suites.iter().copied().map(with_record_limit).collect();
     let provider = Arc::new(CryptoProvider { cipher_suites, ..(*provider()).clone() });
     let roots = vec![pem::trusted_certs(&ca.file).unwrap().remove(0).anchor];
@@ -175,10 +169,8 @@ fn a_damaged_record_fails_the_session_in_both_directions() {
             other.flush(&mut records);
             *records.last_mut().unwrap() ^= 1;
             let decrypted = victim.decrypt(&records, |plain| received.extend_from_slice(plain));
-            assert_eq!(
-                (decrypted.unwrap_err().kind(), &received[..]),
-                (ConnectionAborted, &b"sound"[..])
-            );
+            assert_eq!(decrypted.unwrap_err().kind(), ConnectionAborted);
+            assert_eq!(received, b"sound");
             assert_eq!(victim.encrypt(b"answer").unwrap_err().kind(), ConnectionAborted);
             victim.end();
             assert!(send(victim, other, b"").unwrap_err().to_string().contains("BadRecordMac"));
@@ -198,7 +190,7 @@ fn record_limit_ends_tls_12_but_not_tls_13() {
         let mut both = tunnel_pair(&version::TLS12);
         both.rotate_left(sender);
         let [from, to] = &mut both;
-        assert_eq!(count(from, to), 1_022, "the handshake and `pair` took one each");
+        assert_eq!(count(from, to), 1_022, "the handshake and `tunnel_pair` took one each");
         assert!(send(from, to, b"").is_ok() && to.is_ended(), "the other side is told");
     }
 }

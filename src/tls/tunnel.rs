@@ -128,11 +128,8 @@ impl Tunnel {
     /// # Errors
     /// If it does not, or there is none.
     pub fn check_name(&self, address: &str) -> io::Result<()> {
-        let leaf = self
-            .connection
-            .peer_certificates()
-            .and_then(<[_]>::first)
-            .ok_or(Error::NoCertificatesPresented);
+        let chain = self.connection.peer_certificates().unwrap_or_default();
+        let leaf = chain.first().ok_or(Error::NoCertificatesPresented);
         let checked =
             leaf.and_then(|leaf| Leaf::parse_host(leaf)?.verify_name(&server_name(address)?));
         checked.map_err(|error| handshake_error(&error))

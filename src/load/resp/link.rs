@@ -92,9 +92,9 @@ impl Link {
         self.pending_requests.push_back((awaited, requests.len() - before));
     }
 
-    pub(super) fn enqueue_retry(&mut self, stray: &QueuedRetry) {
-        self.send_buffer.append_buffer().extend_from_slice(&stray.request);
-        self.pending_requests.push_back((stray.pending_request, stray.request.len()));
+    pub(super) fn enqueue_retry(&mut self, retry: &QueuedRetry) {
+        self.send_buffer.append_buffer().extend_from_slice(&retry.request);
+        self.pending_requests.push_back((retry.pending_request, retry.request.len()));
     }
 
     pub(super) fn unsent(&self) -> &[u8] {
@@ -127,8 +127,9 @@ impl Link {
         let asked = self.pending_requests.pop_front_if(|(_, request)| *request <= self.sent_bytes);
         let (pending_request, request) = asked.ok_or(ReadError::Malformed(0))?;
         self.sent_bytes -= request;
-        let (request, bytes) = (self.send_buffer.take(request), self.receive_buffer.take(length));
-        Ok(Some(Reply { pending_request, request_range: request, bytes }))
+        let request_range = self.send_buffer.take(request);
+        let bytes = self.receive_buffer.take(length);
+        Ok(Some(Reply { pending_request, request_range, bytes }))
     }
 
     pub(super) fn reply_bytes(&self, reply: &Reply) -> &[u8] {
@@ -168,10 +169,7 @@ const CONSUMED_MAX: usize = 64 << 10;
 impl ByteQueue {
     /// Returns the buffer for appending, compacting it first if necessary.
     fn append_buffer(&mut self) -> &mut Vec<u8> {
-        if self.consumed == self.bytes.len() {
-            self.bytes.clear();
-            self.consumed = 0;
-        } else if self.consumed > CONSUMED_MAX {
+        if self.consumed == self.bytes.len() || self.consumed > CONSUMED_MAX {
             self.bytes.drain(..self.consumed);
             self.consumed = 0;
         }
@@ -222,21 +220,16 @@ mod tests {
                 while let Some(reply) = link.next_reply().expect("well formed") {
                     let number = answered.to_string();
                     assert_eq!(reply.pending_request.deadline, Time(answered));
-                    assert!(
-                        link.reply_bytes(&reply)
-                            .starts_with(format!("*2\r\n:{number}\r").as_bytes())
-                    );
+                    let bytes = link.reply_bytes(&reply);
+                    assert!(bytes.starts_with(format!("*2\r\n:{number}\r").as_bytes()));
                     let request = link.copy_for_retry(&reply).request;
                     assert!(request.ends_with(format!("\r\n{number}\r\n").as_bytes()));
                     answered += 1;
                 }
             }
         }
-        assert!(
-            link.send_buffer.bytes.len() < 2 * CONSUMED_MAX,
-            "{}",
-            link.send_buffer.bytes.len()
-        );
+        let buffered = link.send_buffer.bytes.len();
+        assert!(buffered < 2 * CONSUMED_MAX, "{buffered}");
     }
 
     #[test]
@@ -247,7 +240,7 @@ mod tests {
         link.consume(one + 1);
         let lost = link.reset();
         assert_eq!(lost.iter().map(|(_, sent)| *sent).collect::<Vec<_>>(), [true, true, false]);
-        assert!(lost.iter().all(|(stray, _)| stray.request == b"*1\r\n$3\r\nSET\r\n"));
+        assert!(lost.iter().all(|(retry, _)| retry.request == b"*1\r\n$3\r\nSET\r\n"));
         assert!(link.unsent().is_empty() && link.deadline().is_none());
     }
 

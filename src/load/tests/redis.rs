@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::thread::JoinHandle;
 
@@ -64,11 +63,7 @@ fn serve(mut redis: FakeRedis, listeners: &[TcpListener], stopped: &UnixStream) 
     loop {
         let mut waiting: Vec<PollFd<'_>> = vec![PollFd::new(stopped, PollFlags::IN)];
         waiting.extend(listeners.iter().map(|socket| PollFd::new(socket, PollFlags::IN)));
-        waiting.extend(
-            connections.iter().map(|connection| {
-                PollFd::from_borrowed_fd(connection.stream.as_fd(), PollFlags::IN)
-            }),
-        );
+        waiting.extend(connections.iter().map(|it| PollFd::new(&it.stream, PollFlags::IN)));
         poll(&mut waiting, None).expect("polls");
         let ready: Vec<bool> = waiting.iter().map(|fd| !fd.revents().is_empty()).collect();
         if ready[0] {
@@ -81,14 +76,8 @@ fn serve(mut redis: FakeRedis, listeners: &[TcpListener], stopped: &UnixStream) 
         });
         for (server, listener) in listeners.iter().enumerate().filter(|(at, _)| ready[1 + at]) {
             let (stream, _) = listener.accept().expect("accepts");
-            let parser = RequestParser::default();
-            connections.push(Connection {
-                stream,
-                server,
-                parser,
-                received: Vec::new(),
-                command_count: 0,
-            });
+            let (parser, received) = (RequestParser::default(), Vec::new());
+            connections.push(Connection { stream, server, parser, received, command_count: 0 });
         }
     }
 }

@@ -41,15 +41,12 @@ pub(super) fn bytes_on_node(owners: &[Owner], node: NodeId, slot_bytes: &[u64]) 
 
 /// Returns the memory utilization of the fullest node, in parts per million.
 pub(super) fn peak_usage(owners: &[Owner], slot_bytes: &[u64], rooms: &Capacities) -> u64 {
-    rooms
-        .iter()
-        .map(|(&node, &room)| utilization(bytes_on_node(owners, node, slot_bytes), room))
-        .max()
-        .unwrap_or(0)
+    let usage = |(&node, &room)| utilization(bytes_on_node(owners, node, slot_bytes), room);
+    rooms.iter().map(usage).max().unwrap_or(0)
 }
 
 /// Reassigns the non-empty slots, largest range first, each to the group whose nodes end up least full. Skips groups
-/// that lack replicas or have a node of unknown capacity. Returns `Deleted` if no group remains.
+/// that lack replicas or have a node of unknown capacity. Returns `None` if no group remains.
 pub(super) fn balance_slots(
     owners: &[Owner],
     slot_bytes: &[u64],
@@ -59,11 +56,8 @@ pub(super) fn balance_slots(
     let is_usable = |it: &&Owner| {
         it.members.len() == replicas && it.members.iter().all(|node| rooms.contains_key(node))
     };
-    let mut owners: Vec<_> = owners
-        .iter()
-        .filter(is_usable)
-        .map(|it| Owner { slots: Vec::new(), ..it.clone() })
-        .collect();
+    let without_slots = |it: &Owner| Owner { slots: Vec::new(), ..it.clone() };
+    let mut owners: Vec<_> = owners.iter().filter(is_usable).map(without_slots).collect();
     let mut runs = split_into_ranges(slot_bytes, RANGES_PER_GROUP * owners.len().max(1) as u64);
     // Skip empty ranges, because even an empty slot takes time to migrate.
     runs.retain(|&(_, bytes)| bytes > 0);
@@ -135,10 +129,8 @@ mod tests {
                 owners.iter().flat_map(|it| &it.slots).flat_map(|it| it.0..=it.1).collect();
             slots.sort_unstable();
             let has_keys = |slot: &u16| slot_bytes[usize::from(*slot)] > 0;
-            assert!(
-                slots.into_iter().filter(has_keys).eq((0..SLOT_COUNT).filter(has_keys)),
-                "seed {seed}"
-            );
+            let occupied = slots.into_iter().filter(has_keys);
+            assert!(occupied.eq((0..SLOT_COUNT).filter(has_keys)), "seed {seed}");
         }
     }
 }

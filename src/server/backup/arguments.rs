@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use chrono::DateTime;
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgMatches, Command, value_parser};
 use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{byte_size, duration_flag};
+use sunstar_cli::{bool_flag, byte_size, duration_flag, required_arg, value_flag};
 
 use super::outage::RetryPolicy;
 use super::rate::Rate;
@@ -64,22 +64,15 @@ fn timeout_argument() -> Arg {
 
 /// Adds the arguments of `sunstar ctl restore` to `command`.
 pub fn restore_arguments(command: Command) -> Command {
+    let help = "Delete all keys that the cluster holds; without it, it must be empty";
+    let replace = bool_flag("replace", help);
+    let keys_only = bool_flag("keys-only", "Leave out the backup's users and settings");
+    let help = "Take the backup's users and settings even where the cluster has its own";
+    let replace_users = bool_flag("replace-users", help).conflicts_with("keys-only");
     command
         .arg(location_argument())
         .args(restore_point_args())
-        .arg(bool_flag(
-            "replace",
-            "Delete all keys that the cluster holds; without it, it must be empty",
-        ))
-        .arg(bool_flag("keys-only", "Leave out the backup's users and settings"))
-        .arg(
-            bool_flag(
-                "replace-users",
-                "Take the backup's users and settings even where the cluster has its own",
-            )
-            .conflicts_with("keys-only"),
-        )
-        .args([scratch_argument(), timeout_argument()])
+        .args([replace, keys_only, replace_users, scratch_argument(), timeout_argument()])
         .after_help(RESTORE_HELP)
 }
 
@@ -138,7 +131,9 @@ pub(super) fn source_cluster(matches: &ArgMatches) -> Option<ClusterId> {
 }
 
 fn location_argument() -> Arg {
-    Arg::new("location").value_name("DIR|URL").required(true).help(
+    required_arg(
+        "location",
+        "DIR|URL",
         "A directory, or an s3://, gs:// or az:// URL configured by AWS_*, GOOGLE_* or AZURE_* variables",
     )
 }
@@ -150,22 +145,15 @@ pub(super) fn restore_point_args() -> [Arg; 3] {
             .value_name("TIME")
             .value_parser(parse_time)
             .help("Use the last cut at or before this RFC 3339 time; default: the newest cut"),
-        Arg::new("cut")
-            .long("cut")
-            .value_name("NUMBER")
+        value_flag("cut", "NUMBER", "Use this cut, and ignore everything after it")
             .value_parser(value_parser!(u64).range(1..))
-            .conflicts_with("at")
-            .help("Use this cut, and ignore everything after it"),
+            .conflicts_with("at"),
         Arg::new("from-cluster")
             .long("from-cluster")
             .value_name("ID")
             .value_parser(parse_cluster)
             .help("Use only a backup of this cluster, where several have written to one location"),
     ]
-}
-
-fn bool_flag(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
 }
 
 fn parse_scratch(text: &str) -> Result<u64, String> {

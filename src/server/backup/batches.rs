@@ -38,13 +38,14 @@ impl SlotIndex {
 
     /// Records that `part` holds a chunk of `slot`. Parts must be added in ascending order.
     pub(super) fn add(&mut self, slot: Slot, part: u64, piece_bytes: u64) {
-        let SlotParts { bytes, part_ranges: runs } = &mut self.0[slot.position()];
+        let SlotParts { bytes, part_ranges } = &mut self.0[slot.position()];
         *bytes += piece_bytes;
-        push_merged_range(runs, part..part + 1);
-        if runs.len() > PART_RANGES_MAX {
-            let nearest = (1..runs.len()).min_by_key(|&at| runs[at].start - runs[at - 1].end);
+        push_merged_range(part_ranges, part..part + 1);
+        if part_ranges.len() > PART_RANGES_MAX {
+            let nearest = (1..part_ranges.len())
+                .min_by_key(|&at| part_ranges[at].start - part_ranges[at - 1].end);
             let nearest = nearest.expect("there are several");
-            runs[nearest - 1].end = runs.remove(nearest).end;
+            part_ranges[nearest - 1].end = part_ranges.remove(nearest).end;
         }
     }
 

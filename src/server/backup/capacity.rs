@@ -45,11 +45,8 @@ impl MemorySettings {
         stored.iter().flatten().for_each(|(name, value)| current_settings.set(name, value));
         let mut after_restore = current_settings.clone();
         let brought = roster.and_then(|it| it.settings.as_ref());
-        for (name, value) in brought
-            .filter(|_| stored.is_some() && !matches.get_flag("keys-only"))
-            .into_iter()
-            .flatten()
-        {
+        let brought = brought.filter(|_| stored.is_some() && !matches.get_flag("keys-only"));
+        for (name, value) in brought.into_iter().flatten() {
             if matches.get_flag("replace-users") || current_settings.get(name).is_none() {
                 after_restore.set(name, value);
             }
@@ -201,10 +198,8 @@ impl<'a> Capacity<'a> {
             may_evict |=
                 self.limits.check_node(node, needed, sum(self.unevictable_bytes), memory, note)?;
             if memory.is_none() && needed > 0 {
-                note(&format!(
-                    "warning: {node} needs {}, and its memory is unknown",
-                    format_size(needed)
-                ));
+                let size = format_size(needed);
+                note(&format!("warning: {node} needs {size}, and its memory is unknown"));
             }
         }
         Ok(may_evict)

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use rustix::fs::{AtFlags, CWD, linkat};
 use sunstar_admin::BackupSource;
 use sunstar_backup::RestorePoint;
 use sunstar_base::SLOT_COUNT;
 use sunstar_cli::failure::Failure;
+use sunstar_cli::{bool_flag, required_arg, value_flag};
 use sunstar_placement::Criteria;
 use sunstar_rdb::Writer;
 use sunstar_remote::master::{MasterClient, admin_command};
@@ -42,32 +43,21 @@ struct RdbDialect {
 
 /// The command line of `sunstar export`.
 pub fn export_command() -> Command {
-    let file = Arg::new("file")
-        .value_name("FILE")
-        .required(true)
-        .value_parser(value_parser!(PathBuf))
-        .help("The RDB file to write");
-    let force = Arg::new("force")
-        .long("force")
-        .action(ArgAction::SetTrue)
-        .help("Replace the file if it exists");
-    let backup = Arg::new("backup")
-        .long("backup")
-        .value_name("DIR|URL")
-        .help("Convert this backup instead of reading the cluster");
-    let without_functions = Arg::new("without-functions")
-        .long("without-functions")
-        .action(ArgAction::SetTrue)
-        .help("Leave out function libraries, with which Redis 5 and 6 refuse the file");
-    let for_redis_8_8 = Arg::new("for-redis-8.8")
-        .long("for-redis-8.8")
-        .action(ArgAction::SetTrue)
-        .help("Encode streams as Redis 8.8 does, which differs for values of three lengths and after XNACK");
-    let for_valkey = Arg::new("for-valkey")
-        .long("for-valkey")
-        .action(ArgAction::SetTrue)
-        .conflicts_with("for-redis-8.8")
-        .help("Encode hash fields that expire as Valkey 9 does, and not as Redis 7.4");
+    let file =
+        required_arg("file", "FILE", "The RDB file to write").value_parser(value_parser!(PathBuf));
+    let force = bool_flag("force", "Replace the file if it exists");
+    let backup =
+        value_flag("backup", "DIR|URL", "Convert this backup instead of reading the cluster");
+    let without_functions = bool_flag(
+        "without-functions",
+        "Leave out function libraries, with which Redis 5 and 6 refuse the file",
+    );
+    let for_redis_8_8 = bool_flag(
+        "for-redis-8.8",
+        "Encode streams as Redis 8.8 does, which differs for values of three lengths and after XNACK",
+    );
+    let help = "Encode hash fields that expire as Valkey 9 does, and not as Redis 7.4";
+    let for_valkey = bool_flag("for-valkey", help).conflicts_with("for-redis-8.8");
     admin_command("export", "Write one moment of the cluster to an RDB file that Redis loads")
         .args([file, force, backup, without_functions, for_redis_8_8, for_valkey])
         .args(arguments::restore_point_args().map(|choice| choice.requires("backup")))

@@ -90,18 +90,13 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
     let VerifiedBackup { identity, point, restore_times, bytes_read, metadata, .. } = backup;
     let gap = restore_times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
+    let (size, since) = (format_size(bytes_read), format_time(restore_times[0]));
     let mut lines = vec![
         format!(
-            "backup  {:016x} of cluster {:016x}, {}",
-            identity.backup_id,
-            identity.cluster.0,
-            format_size(bytes_read)
+            "backup  {:016x} of cluster {:016x}, {size}",
+            identity.backup_id, identity.cluster.0
         ),
-        format!(
-            "cuts    {} since {}, at most {gap} ms apart",
-            restore_times.len(),
-            format_time(restore_times[0])
-        ),
+        format!("cuts    {} since {since}, at most {gap} ms apart", restore_times.len()),
         format!("sound   {}: {totals}", describe(&point)),
     ];
     let mut json = totals.to_json(&point);

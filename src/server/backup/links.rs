@@ -83,13 +83,10 @@ impl LinkPool {
 
     pub(super) fn connect_client(&self) -> Result<Client, Failure> {
         let addresses: Vec<_> = self.addresses.values().collect();
-        Client::connect_with(&addresses, Options::default(), &self.auth_and_tls).map_err(|error| {
-            match error {
-                ConnectError::Refused(_) => {
-                    Failure::unreachable(format!("{error}; {ADDRESS_HINT}"))
-                }
-                _ => Failure::unreachable(error),
-            }
+        let client = Client::connect_with(&addresses, Options::default(), &self.auth_and_tls);
+        client.map_err(|error| match error {
+            ConnectError::Refused(_) => Failure::unreachable(format!("{error}; {ADDRESS_HINT}")),
+            _ => Failure::unreachable(error),
         })
     }
 
@@ -151,7 +148,7 @@ impl LinkPool {
             .collect()
     }
 
-    /// Implements [`Host::repeat`](sunstar_backup::Host::repeat): resends requests on a thread with its own
+    /// Implements [`BackupIo::repeat`](sunstar_backup::BackupIo::repeat): resends requests on a thread with its own
     /// connections, as I/O blocks.
     pub(super) fn keep_resending(&mut self, questions: &[(Replica, Request)], limit: Micros) {
         if let Some((stop, repeater)) = self.resend_thread.take() {

@@ -68,10 +68,8 @@ fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
         }
     };
     let BackupIds { backup_id, cluster } = chain.identity();
-    Ok(StoredBackup {
-        location: run.to_string(),
-        identity: is_known.then_some((backup_id, cluster)),
-    })
+    let identity = is_known.then_some((backup_id, cluster));
+    Ok(StoredBackup { location: run.to_string(), identity })
 }
 
 pub(super) enum Validity {
@@ -99,10 +97,8 @@ pub(super) fn verify_backup(store: &Store) -> Result<Validity, Failure> {
         match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.is_restoring))) {
             Ok((cut, is_restoring)) => last = cut.map(|it| (it.time, is_restoring)).or(last),
             Err(damage @ Damage::UnknownFormat(_)) => {
-                return Err(Failure::general(format!(
-                    "{}; use a newer release",
-                    damage_message(store, number, &damage)
-                )));
+                let cause = damage_message(store, number, &damage);
+                return Err(Failure::general(format!("{cause}; use a newer release")));
             }
             Err(damage) => return Ok(Validity::Invalid(damage_message(store, number, &damage))),
         }
@@ -178,10 +174,10 @@ impl VerifiedBackup {
         // The number of the last restore point that was not taken while a restore was running.
         let mut whole = None;
         let (chain, bytes_read) = read_parts(store, |part| {
-            if let Some(bytes_read) = part.settings {
+            if let Some(json) = part.settings {
                 let damaged =
                     |error| Failure::general(format!("the users in {store} are damaged: {error}"));
-                newer = Some(serde_json::from_slice(bytes_read).map_err(damaged)?);
+                newer = Some(serde_json::from_slice(json).map_err(damaged)?);
             }
             scratch.push(&part)?;
             let Some(cut) = part.restore_point else { return Ok(true) };

@@ -122,15 +122,9 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         .then(|| format!("\nevicted to stay within `maxmemory`: {evicted} of these keys"));
     let more =
         (users + settings > 0).then(|| format!("\nrestored users: {users}, settings: {settings}"));
-    Ok(origin.add_to_summary(Summary {
-        text: format!(
-            "restored {}: {totals}{}{}",
-            describe(&cut),
-            loss.unwrap_or_default(),
-            more.unwrap_or_default()
-        ),
-        json,
-    }))
+    let [loss, more] = [loss, more].map(Option::unwrap_or_default);
+    let text = format!("restored {}: {totals}{loss}{more}", describe(&cut));
+    Ok(origin.add_to_summary(Summary { text, json }))
 }
 
 /// Returns, for each slot, the memory used by keys without a TTL.
@@ -253,11 +247,8 @@ impl TargetCluster {
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {
-                let left = dry_run.load(
-                    content,
-                    &build_export(content, &cut, id),
-                    cut.expiry_offsets.get(slot),
-                )?;
+                let export = build_export(content, &cut, id);
+                let left = dry_run.load(content, &export, cut.expiry_offsets.get(slot))?;
                 lost += left.key_count.saturating_sub(slots[slot.position()].key_count);
             }
             Ok(())
@@ -352,17 +343,13 @@ impl TargetCluster {
         {
             let command = Command::CallSlot { slot, call: &call, reads: false };
             let ticket = self.client.submit(command).map_err(unfinished_error)?;
-            let hash = is_last.then_some(hash);
-            let first_expiry = hash.filter(|_| number > 0).and_then(|_| content.first_expiry());
-            self.in_flight.push_back(PendingLoad {
-                ticket,
-                slot,
-                bytes: call.len(),
-                expected_hash: hash,
-                key_count,
-                first_expiry,
-            });
-            self.in_flight_bytes += call.len();
+            let expected_hash = is_last.then_some(hash);
+            let first_expiry =
+                expected_hash.filter(|_| number > 0).and_then(|_| content.first_expiry());
+            let bytes = call.len();
+            let load = PendingLoad { ticket, slot, bytes, expected_hash, key_count, first_expiry };
+            self.in_flight.push_back(load);
+            self.in_flight_bytes += bytes;
             // Wait after each chunk but the last: concurrent commands are unordered, and a slot's chunks must apply in
             // order.
             self.drain_in_flight(if is_last { IN_FLIGHT_BYTES_MAX } else { 0 })?;
@@ -380,10 +367,8 @@ impl TargetCluster {
                 await_slot_state(&mut self.client, load.ticket).map_err(|cause| failed(&cause))?;
             let has_expired = load.first_expiry.is_some_and(|expiry| expiry <= state.now_ms);
             let has_evicted = self.eviction_warned && state.key_count < load.key_count;
-            if load.expected_hash.is_some_and(|hash| hash != state.hash)
-                && !has_expired
-                && !has_evicted
-            {
+            let differs = load.expected_hash.is_some_and(|hash| hash != state.hash);
+            if differs && !has_expired && !has_evicted {
                 return Err(failed(
                     "it differs from the backup (is a client writing, or `maxmemory` too low?)",
                 ));

@@ -87,10 +87,8 @@ mod tests {
             |lines: &[&str]| lines.iter().map(|it| format!("user {it}")).collect::<Vec<_>>();
         let backup = lines(&["app on #a ~app:* (+get ~x)", "default on #d +@all"]);
         let names = |present: &[&str], replaces| {
-            missing_users(&backup, &lines(present), replaces)
-                .into_iter()
-                .map(|it| it.0)
-                .collect::<Vec<_>>()
+            let missing = missing_users(&backup, &lines(present), replaces);
+            missing.into_iter().map(|it| it.0).collect::<Vec<_>>()
         };
         assert_eq!(names(&["default on nopass +@all"], false), ["app", "default"]);
         assert_eq!(names(&["default on #new +@all"], false), ["app"]);

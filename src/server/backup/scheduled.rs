@@ -70,12 +70,8 @@ impl BackupStores for WorkerClient {
 
     fn take(&mut self, source: BackupSource, location: &str) -> Result<(WallTime, u64), String> {
         let (links, metadata) = (LinkPool::from_source(&source), source.users_and_settings);
-        let job = Options {
-            rate_limit: Rate::parse(source.backup_rate),
-            timeout: STALL_TIMEOUT,
-            metadata,
-            reporter: None,
-        };
+        let rate_limit = Rate::parse(source.backup_rate);
+        let job = Options { rate_limit, timeout: STALL_TIMEOUT, metadata, reporter: None };
         let (cut, bytes) = back_up_to_sink(links, Upload { worker: self, location }, job)
             .map_err(|failure| failure.text)?;
         Ok((cut.time, bytes))

@@ -33,14 +33,8 @@ pub(super) fn spool_from_cluster(
 ) -> Result<(Spool, RestorePoint), Failure> {
     let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
     let (verifier, spool) = (Verifier::default(), Spool::new()?);
-    let mut host = Spooler {
-        links,
-        verifier,
-        spool,
-        rate_limit,
-        last_progress_at: now(),
-        progress: Printer::new(),
-    };
+    let (last_progress_at, progress) = (now(), Printer::new());
+    let mut host = Spooler { links, verifier, spool, rate_limit, last_progress_at, progress };
     let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
     let mut backup = Backup::create(&mut host, identity).map_err(Failure::general)?;
     let cut = host.take_snapshot(&mut backup, timeout);

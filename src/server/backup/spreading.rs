@@ -52,11 +52,8 @@ pub(super) fn spread_slots(
     if let Some(owners) = rebalance(&view, capacity, PLACE_BY_SIZE_THRESHOLD) {
         log("placing the slots by their sizes in the backup");
         let owners = owners.into_iter().filter(|it| !it.slots.is_empty());
-        change_placement(
-            master,
-            owners.map(|it| PlacementOperation::Move { slots: it.slots, to: it.group }),
-            timeout,
-        )?;
+        let moves = owners.map(|it| PlacementOperation::Move { slots: it.slots, to: it.group });
+        change_placement(master, moves, timeout)?;
     }
     Ok(())
 }
@@ -112,12 +109,8 @@ fn change_placement(
         let is_settled = |group: &GroupPlacement| {
             group.progress.is_some_and(|at| at.epoch >= view.epoch && at.arriving == 0)
         };
-        let pending: Vec<_> = view
-            .groups
-            .iter()
-            .filter(|it| it.slot_count > 0 && !is_settled(it))
-            .map(|it| it.progress)
-            .collect();
+        let unsettled = view.groups.iter().filter(|it| it.slot_count > 0 && !is_settled(it));
+        let pending: Vec<_> = unsettled.map(|it| it.progress).collect();
         if pending.is_empty() {
             return Ok(view);
         }

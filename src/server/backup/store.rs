@@ -98,17 +98,13 @@ impl Store {
 
     fn delete_objects(&self) -> Result<(), Failure> {
         for number in (0..self.list()?.expected_parts).rev() {
-            let deleted = self.request(
-                &format!("delete {}", self.full_path(number)),
-                move |store| match store.runtime.block_on(store.objects.delete(&store.path(number)))
-                {
+            let action = format!("delete {}", self.full_path(number));
+            let deleted = self.request(&action.clone(), move |store| {
+                match store.runtime.block_on(store.objects.delete(&store.path(number))) {
                     Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-                    Err(error) => Err(StoreError::permanent(format!(
-                        "cannot delete {}: {error}",
-                        store.full_path(number)
-                    ))),
-                },
-            );
+                    Err(error) => Err(StoreError::permanent(format!("cannot {action}: {error}"))),
+                }
+            });
             deleted.map_err(|error| Failure::general(error.cause))?;
         }
         Ok(())
@@ -188,10 +184,8 @@ impl Store {
         let listed = self.runtime.block_on(self.objects.list_with_delimiter(Some(&self.prefix)));
         // Do not retry if there is no response: on a command's first request, the address is probably wrong.
         let listed = listed.map_err(|error| {
-            StoreError::new(
-                format!("cannot list {self}: {error}"),
-                is_retryable(&error) == Some(true),
-            )
+            let is_transient = is_retryable(&error) == Some(true);
+            StoreError::new(format!("cannot list {self}: {error}"), is_transient)
         })?;
         let runs = listed.common_prefixes.iter().filter_map(|it| BackupName::parse(it.filename()?));
         let mut listing = Listing { backups: runs.collect(), ..Listing::default() };
@@ -215,12 +209,9 @@ impl Store {
             store.put_if_absent(number, &payload)?;
             Ok(payload.iter().eq([&store.get(number, true)?]))
         });
-        let is_ours = is_ours.map_err(|error| StoreError {
-            cause: format!(
-                "{}; when the store works, run the command again to continue",
-                error.cause
-            ),
-            ..error
+        let is_ours = is_ours.map_err(|StoreError { cause, kind }| {
+            let cause = format!("{cause}; when the store works, run the command again to continue");
+            StoreError { cause, kind }
         })?;
         if is_ours {
             return Ok(());
@@ -381,15 +372,11 @@ mod tests {
 
     #[test]
     fn stalled_or_conflicting_upload_is_retried() {
-        let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::MAX))
-            .map_err(|failure| failure.text)
-            .unwrap();
+        let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::MAX)).unwrap();
         let objects = Arc::new(object_store::memory::InMemory::new());
         let store = Store { objects, directory: None, ..opened };
-        assert_eq!(
-            [true, false].map(|it| store.get(0, it).unwrap_err().is_transient()),
-            [true, false]
-        );
+        let is_transient = [true, false].map(|it| store.get(0, it).unwrap_err().is_transient());
+        assert_eq!(is_transient, [true, false]);
         let answer = |code| {
             let source = format!("status code: 400 Bad Request: <Error><Code>{code}</Code>").into();
             store.is_transient(&object_store::Error::Generic { store: "S3", source })
@@ -402,11 +389,8 @@ mod tests {
         // The first symlink points to itself, and the second one dangles.
         for target in [file_name(1), "nowhere".to_owned()] {
             let directory = tempfile::tempdir().unwrap();
-            let store = Store::open(
-                directory.path().to_str().unwrap(),
-                &RetryPolicy::with_timeout(Duration::MAX),
-            )
-            .unwrap();
+            let location = directory.path().to_str().unwrap();
+            let store = Store::open(location, &RetryPolicy::with_timeout(Duration::MAX)).unwrap();
             store.put(0, b"first".into()).unwrap();
             std::os::unix::fs::symlink(target, directory.path().join(file_name(1))).unwrap();
             assert!(store.list().is_err_and(|it| it.text.contains(&file_name(1))));
@@ -416,10 +400,8 @@ mod tests {
     #[test]
     fn a_deletion_may_take_longer_than_one_request() {
         use object_store::throttle::{ThrottleConfig, ThrottledStore};
-        let config = ThrottleConfig {
-            wait_delete_per_call: Duration::from_millis(100),
-            ..Default::default()
-        };
+        let wait_delete_per_call = Duration::from_millis(100);
+        let config = ThrottleConfig { wait_delete_per_call, ..Default::default() };
         let objects = Arc::new(ThrottledStore::new(object_store::memory::InMemory::new(), config));
         let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::ZERO)).unwrap();
         let store = Store { objects, directory: None, ..opened };

@@ -54,19 +54,13 @@ pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
     let timeout = if follows { Duration::MAX } else { arguments::timeout_from_args(matches) };
     check_location(location, timeout)?;
     let reporter = follows.then(|| notes.clone().spawn());
-    let (cut, written) = back_up_to(
-        links,
-        location,
-        Options { rate_limit: arguments::rate_limit(matches), timeout, metadata, reporter },
-    )?;
+    let options =
+        Options { rate_limit: arguments::rate_limit(matches), timeout, metadata, reporter };
+    let (cut, written) = back_up_to(links, location, options)?;
     notes.report_restore_point(&cut, written, false);
+    let (location, size) = (location.trim_end_matches('/'), format_size(written));
     Ok(Summary {
-        text: format!(
-            "{} is in {}; {} written",
-            describe(&cut),
-            location.trim_end_matches('/'),
-            format_size(written)
-        ),
+        text: format!("{} is in {location}; {size} written", describe(&cut)),
         json: json!({ "cut": cut.number, "time": format_time(cut.time), "written_bytes": written }),
     })
 }

@@ -104,10 +104,8 @@ mod tests {
 
     /// Uploads 40 backup files to a directory. Returns the bytes reported and the number of files found afterwards.
     fn upload(directory: &tempfile::TempDir, order: UploadOrder) -> (Result<u64, String>, u64) {
-        let store = Store::open(
-            directory.path().to_str().unwrap(),
-            &RetryPolicy::with_timeout(Duration::MAX),
-        );
+        let location = directory.path().to_str().unwrap();
+        let store = Store::open(location, &RetryPolicy::with_timeout(Duration::MAX));
         let mut uploads = Uploads::new(store.unwrap(), order);
         let early: Result<u64, _> = (0..40).map(|it| uploads.write(it, vec![7; 10], false)).sum();
         (early.and_then(|it| Ok(it + uploads.sync()?)), uploads.store.list().unwrap().found_parts)

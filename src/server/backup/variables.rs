@@ -73,13 +73,9 @@ mod tests {
             assert!(!is_taken("AWS_ENDPOINT", value), "{value}");
         }
         assert!(!is_taken("AWS_ACCESS_KEY_ID", "key\n"));
-        assert!(
-            is_taken("AWS_ENDPOINT", "HTTPS://[::1]:9/a")
-                && is_taken("GOOGLE_SERVICE_ACCOUNT_KEY", "{\n}")
-        );
-        assert_eq!(
-            check_env_vars([("AWS_ENDPOINT", ""), ("AWS_ENDPOINT_URL_S3", "http://a")].into()),
-            Ok(())
-        );
+        assert!(is_taken("AWS_ENDPOINT", "HTTPS://[::1]:9/a"));
+        assert!(is_taken("GOOGLE_SERVICE_ACCOUNT_KEY", "{\n}"));
+        let overridden = [("AWS_ENDPOINT", ""), ("AWS_ENDPOINT_URL_S3", "http://a")];
+        assert_eq!(check_env_vars(overridden.into()), Ok(()));
     }
 }

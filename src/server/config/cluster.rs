@@ -25,11 +25,8 @@ pub(crate) fn parse_initial_nodes(text: &str) -> Result<Vec<NodeInfo>, String> {
 
 /// Formats nodes as `n1=peer/client,…`, the input format of [`parse_initial_nodes`].
 pub(crate) fn format_nodes(nodes: &[NodeInfo]) -> String {
-    let texts: Vec<String> = nodes
-        .iter()
-        .map(|node| format!("{}={}/{}", node.id, node.peer_address, node.client_address))
-        .collect();
-    texts.join(",")
+    let text = |it: &NodeInfo| format!("{}={}/{}", it.id, it.peer_address, it.client_address);
+    nodes.iter().map(text).collect::<Vec<_>>().join(",")
 }
 
 fn parse_node(text: &str) -> Result<NodeInfo, String> {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
 use sunstar_cli::failure::Failure;
+use sunstar_cli::parent_command;
 
 use super::Config;
 use super::layers::Layers;
@@ -13,22 +14,17 @@ use super::membership::{InitialCluster, Membership};
 use super::sources::{add_environment, add_file, collect, config_flag, setting_flags};
 
 pub(crate) fn command() -> Command {
-    Command::new("config")
-        .about("Check a configuration file, or show the effective settings")
+    parent_command("config", "Check a configuration file, or show the effective settings")
         .arg(config_flag())
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(
+        .subcommands([
             Command::new("check")
                 .about("Validate a configuration file; exit with 0 if it is valid")
                 .arg(Arg::new("file").value_name("FILE").help("The file; or use --config"))
                 .arg(config_flag()),
-        )
-        .subcommand(
             Command::new("print")
                 .about("Print every effective setting as TOML, with its source")
                 .args(setting_flags()),
-        )
+        ])
 }
 
 /// Validates only the configuration file. This shell's environment variables cause at most warnings.

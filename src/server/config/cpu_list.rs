@@ -34,13 +34,8 @@ fn parse_cpu(text: &str) -> Result<usize, String> {
 
 /// Formats ascending CPU numbers as a list such as `0-3,8`.
 pub(crate) fn format(cpus: &[usize]) -> String {
-    let mut runs: Vec<(usize, usize)> = Vec::new();
-    for &cpu in cpus {
-        match runs.last_mut() {
-            Some((_, last)) if *last + 1 == cpu => *last = cpu,
-            _ => runs.push((cpu, cpu)),
-        }
-    }
+    let adjacent = cpus.chunk_by(|cpu, next| cpu + 1 == *next);
+    let runs: Vec<_> = adjacent.map(|run| (run[0], run[run.len() - 1])).collect();
     runs::format(&runs)
 }
 

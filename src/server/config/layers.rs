@@ -169,12 +169,8 @@ impl Layers {
     /// Builds an error saying that the value of the setting `name` is invalid.
     pub(super) fn error(&self, name: &str, cause: &str) -> ConfigError {
         let RawValue { text, origin } = self.get(name);
-        ConfigError::InvalidValue {
-            setting: name.to_owned(),
-            text,
-            origin: origin.to_string(),
-            cause: cause.to_owned(),
-        }
+        let (setting, cause) = (name.to_owned(), cause.to_owned());
+        ConfigError::InvalidValue { setting, text, origin: origin.to_string(), cause }
     }
 
     /// Returns whether a flag, a variable or the file sets the setting `name`.
@@ -317,10 +313,8 @@ mod tests {
         let mut layers = Layers::new();
         layers.add_first_start(Path::new("data"), 3);
         let given = layers.get("cluster.groups");
-        assert_eq!(
-            (given.text.as_str(), given.origin.to_string().as_str()),
-            ("3", "first start of data")
-        );
+        assert_eq!(given.text, "3");
+        assert_eq!(given.origin.to_string(), "first start of data");
 
         let mut layers = layers_from_file("[cluster]\ngroups = 6").expect("valid");
         layers.add_first_start(Path::new("data"), 3);

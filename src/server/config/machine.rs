@@ -57,11 +57,8 @@ impl Machine {
         // Round down, because a core on a fractional CPU quota would be throttled in the middle of its event loop.
         let whole = allowance.millicpus.and_then(|cpus| usize::try_from(cpus / 1_000).ok());
         let cpu_quota = whole.map(|whole| whole.max(1)).filter(|&whole| whole < cpus.len());
-        Self {
-            cpu_quota,
-            memory_bytes: allowance.memory_bytes.map_or(physical, |it| it.min(physical)),
-            cpus,
-        }
+        let memory_bytes = allowance.memory_bytes.map_or(physical, |it| it.min(physical));
+        Self { cpus, cpu_quota, memory_bytes }
     }
 }
 

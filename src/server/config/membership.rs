@@ -114,13 +114,13 @@ fn initial_cluster(
     let lane_counts = InitialLaneCounts::new(&settings.cluster_name, &named, settings.lane_count);
     let (count, identity_hash) = resolve_lanes(&lane_counts, nodes.len(), settings)
         .map_err(|cause| layers.error("cluster.lanes", &cause))?;
-    let groups = settings.group_count.unwrap_or(cores);
-    let shard_map = ShardMap::initial(nodes.clone(), groups)
+    let group_count = settings.group_count.unwrap_or(cores);
+    let shard_map = ShardMap::initial(nodes.clone(), group_count)
         .map_err(|error| layers.error("cluster.groups", &error.to_string()))?;
     let shard_map = shard_map.with_lanes(count).map_err(|_| {
         let most = GROUPS_MAX / usize::from(count);
         let cause = format!(
-            "{groups} groups cannot have {count} lanes each: lower --groups to {most} or less"
+            "{group_count} groups cannot have {count} lanes each: lower --groups to {most} or less"
         );
         layers.error("cluster.lanes", &cause)
     })?;
@@ -129,7 +129,7 @@ fn initial_cluster(
         nodes,
         identity_hash,
         lane_counts,
-        group_count: groups,
+        group_count,
         groups_from_cpu_count,
         shard_map,
     })

@@ -143,15 +143,7 @@ impl Config {
         &self,
         ClusterInfo { cluster, group_count, shard_map }: ClusterInfo,
     ) -> Result<NodeConfig, Failure> {
-        let Settings {
-            node,
-            resp_config: resp,
-            resp_addr,
-            resp_plain_addr,
-            resp_advertised,
-            resp_plain_advertised,
-            ..
-        } = &self.settings;
+        let Settings { node, resp_config, resp_addr, resp_plain_addr, .. } = &self.settings;
         let data_dir = std::path::absolute(&node.data_dir).map_err(|error| {
             Failure::usage(format!("node.data_dir = `{}`: {error}", node.data_dir.display()))
         })?;
@@ -166,17 +158,14 @@ impl Config {
             };
             RespAddress { addr, advertised }
         };
-        let listeners =
-            resp_addr.iter().enumerate().map(|(at, &addr)| listener(addr, resp_advertised.get(at)));
-        let plain_listeners = resp_plain_addr
-            .iter()
-            .enumerate()
-            .map(|(at, &addr)| listener(addr, resp_plain_advertised.get(at)));
+        let listeners = |addrs: &[SocketAddr], advertised: &[String]| {
+            addrs.iter().enumerate().map(|(at, &addr)| listener(addr, advertised.get(at))).collect()
+        };
         let listens = !resp_addr.is_empty() || !resp_plain_addr.is_empty();
         let resp = listens.then(|| RespConfig {
-            listeners: listeners.collect(),
-            proxy_listeners: plain_listeners.collect(),
-            ..*resp
+            listeners: listeners(resp_addr, &self.settings.resp_advertised),
+            proxy_listeners: listeners(resp_plain_addr, &self.settings.resp_plain_advertised),
+            ..*resp_config
         });
         let first = match &self.membership {
             Membership::Initial(first) => Some(first),

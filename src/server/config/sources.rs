@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches};
+use sunstar_cli::value_flag;
 
 use super::layers::{ConfigError, Layers};
 use super::settings::{SETTINGS, Setting};
@@ -46,10 +47,7 @@ pub(crate) fn setting_flags() -> Vec<Arg> {
 
 /// Returns the `--config` flag, which may also precede the subcommand.
 pub(crate) fn config_flag() -> Arg {
-    Arg::new(CONFIG_FLAG)
-        .long(CONFIG_FLAG)
-        .value_name("FILE")
-        .help("Read settings from this TOML file")
+    value_flag(CONFIG_FLAG, "FILE", "Read settings from this TOML file")
 }
 
 const CONFIG_FLAG: &str = "config";

@@ -212,10 +212,8 @@ fn mutated_config_does_not_panic() {
         let read = layers.add_file(Path::new("sunstar.toml"), &text);
         match read.and_then(|()| Config::from_layers(&layers, &test_machine())) {
             Ok(config) => {
-                assert!(
-                    config.settings.node.smp >= 1 && expect_initial(&config).group_count >= 1,
-                    "{text}"
-                );
+                assert!(config.settings.node.smp >= 1, "{text}");
+                assert!(expect_initial(&config).group_count >= 1, "{text}");
                 accepted += 1;
             }
             Err(error) => {
@@ -278,35 +276,17 @@ fn an_empty_value_is_printed_where_it_overrides_a_default() {
         assert_eq!(reread.to_toml(&given), printed, "{}", setting.name);
     }
     let unnamed = parse(&[("cluster.name", "")]).expect("valid");
-    assert_ne!(
-        expect_initial(&unnamed).identity_hash,
-        expect_initial(&parse(&[]).expect("valid")).identity_hash
-    );
+    let named = parse(&[]).expect("valid");
+    assert_ne!(expect_initial(&unnamed).identity_hash, expect_initial(&named).identity_hash);
 }
 
 /// Catches a copy-pasted `SETTINGS` row that still points at another setting's field.
 #[test]
 fn each_setting_is_stored_in_its_own_field() {
-    let texts = [
-        "n7",
-        "1",
-        "77",
-        "true",
-        "false",
-        "a:1",
-        "a:1/a:2",
-        THREE_NODES,
-        "127.0.0.1:1",
-        "48MiB",
-        "refuse",
-        "existing",
-        "epoll",
-        "io_uring-basic",
-        "allow",
-        "admin",
-        "json",
-        "g1-2-3-4-f2ea9ee8",
-    ];
+    let scalars = ["n7", "1", "77", "true", "false"];
+    let addresses = ["a:1", "a:1/a:2", THREE_NODES, "127.0.0.1:1"];
+    let choices = ["refuse", "existing", "epoll", "io_uring-basic", "allow", "admin", "json"];
+    let texts = [&scalars[..], &addresses, &["48MiB"], &choices, &["g1-2-3-4-f2ea9ee8"]].concat();
     let print = |settings: &mut Settings| -> Vec<String> {
         SETTINGS.iter().map(|setting| setting.value.print(settings)).collect()
     };

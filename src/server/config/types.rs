@@ -96,7 +96,7 @@ impl<T: Copy + PartialEq> SettingType<T> for Choice<T> {
     }
 }
 
-/// Wraps the parser `P` so that an empty string parses as `Deleted`.
+/// Wraps the parser `P` so that an empty string parses as `None`.
 pub(super) struct Optional<P>(pub(super) P);
 
 impl<T, P: SettingType<T>> SettingType<Option<T>> for Optional<P> {
@@ -137,6 +137,13 @@ pub(super) struct Custom<T> {
     print: fn(&T) -> String,
 }
 
+impl<T> Custom<T> {
+    /// Defines a setting type that is written as a TOML string.
+    const fn text(parse: fn(&str) -> Result<T, String>, print: fn(&T) -> String) -> Self {
+        Self { kind: TomlType::Text, parse, print }
+    }
+}
+
 impl<T> SettingType<T> for Custom<T> {
     fn kind(&self) -> TomlType {
         self.kind
@@ -161,18 +168,16 @@ pub(super) const BOOLEAN: Custom<bool> = Custom {
     print: bool::to_string,
 };
 
-pub(super) const TEXT: Custom<String> =
-    Custom { kind: TomlType::Text, parse: |text| Ok(text.to_owned()), print: String::clone };
+pub(super) const TEXT: Custom<String> = Custom::text(|text| Ok(text.to_owned()), String::clone);
 
 pub(super) const ZONE: Custom<String> =
     Custom { parse: |text| check_zone(text).map(|()| text.to_owned()), ..TEXT };
 
 /// A zone name, or `any`, which is stored as the empty string.
-pub(super) const ZONE_OR_ANY: Custom<String> = Custom {
-    kind: TomlType::Text,
-    parse: |text| if text == "any" { Ok(String::new()) } else { ZONE.parse(text) },
-    print: |zone| if zone.is_empty() { "any" } else { zone }.to_owned(),
-};
+pub(super) const ZONE_OR_ANY: Custom<String> = Custom::text(
+    |text| if text == "any" { Ok(String::new()) } else { ZONE.parse(text) },
+    |zone| if zone.is_empty() { "any" } else { zone }.to_owned(),
+);
 
 pub(super) const REPLICAS: Custom<u8> = Custom {
     kind: TomlType::Integer,
@@ -185,41 +190,31 @@ pub(super) const REPLICAS: Custom<u8> = Custom {
     print: u8::to_string,
 };
 
-pub(super) const SECONDS: Custom<u32> = Custom {
-    kind: TomlType::Text,
-    parse: seconds::parse_setting,
-    print: |&it| seconds::format(it),
-};
+pub(super) const SECONDS: Custom<u32> =
+    Custom::text(seconds::parse_setting, |&it| seconds::format(it));
 
-pub(super) const PATH: Custom<PathBuf> = Custom {
-    kind: TomlType::Text,
-    parse: |text| Ok(text.into()),
-    print: |path| path.display().to_string(),
-};
+pub(super) const PATH: Custom<PathBuf> =
+    Custom::text(|text| Ok(text.into()), |path| path.display().to_string());
 
-pub(super) const NODE_ID: Custom<NodeId> = Custom {
-    kind: TomlType::Text,
-    parse: |text| text.parse::<NodeId>().map_err(|error| error.to_string()),
-    print: NodeId::to_string,
-};
+pub(super) const NODE_ID: Custom<NodeId> = Custom::text(
+    |text| text.parse::<NodeId>().map_err(|error| error.to_string()),
+    NodeId::to_string,
+);
 
 pub(super) const LISTENER: Custom<SocketAddr> = Custom {
     kind: TomlType::Text,
     parse: |text| {
         let wrong = "write the IP address and port to listen on, such as 0.0.0.0:7400";
-        with_default_host(text)
-            .replace("localhost:", "127.0.0.1:")
-            .parse()
-            .map_err(|_| wrong.to_owned())
+        let address = with_default_host(text).replace("localhost:", "127.0.0.1:");
+        address.parse().map_err(|_| wrong.to_owned())
     },
     print: SocketAddr::to_string,
 };
 
-pub(super) const LISTEN_ADDRESS_OR_NONE: Custom<Option<SocketAddr>> = Custom {
-    kind: TomlType::Text,
-    parse: |text| (text != "none").then(|| LISTENER.parse(text)).transpose(),
-    print: |address| address.map_or("none".to_owned(), |address| address.to_string()),
-};
+pub(super) const LISTEN_ADDRESS_OR_NONE: Custom<Option<SocketAddr>> = Custom::text(
+    |text| (text != "none").then(|| LISTENER.parse(text)).transpose(),
+    |address| address.map_or("none".to_owned(), |address| address.to_string()),
+);
 
 pub(super) const LISTEN_ADDRESSES: Custom<Vec<SocketAddr>> = Custom {
     kind: TomlType::Text,
@@ -241,11 +236,10 @@ pub(super) const LISTEN_ADDRESSES: Custom<Vec<SocketAddr>> = Custom {
 };
 
 /// A comma-separated list of advertised `host:port` addresses.
-pub(super) const ADDRESS_LIST: Custom<Vec<String>> = Custom {
-    kind: TomlType::Text,
-    parse: |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
-    print: |addresses| addresses.join(","),
-};
+pub(super) const ADDRESS_LIST: Custom<Vec<String>> = Custom::text(
+    |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
+    |addresses| addresses.join(","),
+);
 
 pub(super) const ADMIN_ADDRESS: Custom<String> = Custom {
     parse: |text| {
@@ -256,11 +250,8 @@ pub(super) const ADMIN_ADDRESS: Custom<String> = Custom {
     ..TEXT
 };
 
-pub(super) const ADDRESS_PAIR: Custom<(String, String)> = Custom {
-    kind: TomlType::Text,
-    parse: cluster::parse_addresses,
-    print: |(peer, client)| format!("{peer}/{client}"),
-};
+pub(super) const ADDRESS_PAIR: Custom<(String, String)> =
+    Custom::text(cluster::parse_addresses, |(peer, client)| format!("{peer}/{client}"));
 
 pub(super) const NODE_LIST: Custom<Vec<NodeInfo>> = Custom {
     kind: TomlType::List,
@@ -288,13 +279,10 @@ pub(super) const COMMAND_IDS: Custom<Vec<CommandId>> = Custom {
 };
 
 pub(super) const CPUS: Custom<Vec<usize>> =
-    Custom { kind: TomlType::Text, parse: cpu_list::parse, print: |cpus| cpu_list::format(cpus) };
+    Custom::text(cpu_list::parse, |cpus| cpu_list::format(cpus));
 
-pub(super) const BYTE_SIZE: Custom<u64> = Custom {
-    kind: TomlType::Text,
-    parse: byte_size::parse,
-    print: |&bytes| byte_size::format(bytes),
-};
+pub(super) const BYTE_SIZE: Custom<u64> =
+    Custom::text(byte_size::parse, |&bytes| byte_size::format(bytes));
 
 pub(super) const MEMORY_SIZE: Custom<u64> = Custom {
     parse: |text| match BYTE_SIZE.parse(text)? {

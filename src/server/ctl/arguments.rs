@@ -1,8 +1,10 @@
 //! The command line of `sunstar ctl`.
 
-use clap::{Arg, ArgAction, ArgGroup, Command};
+use clap::{Arg, ArgGroup, Command};
 use sunstar_backup_driver as backup;
-use sunstar_cli::{duration_flag, number_flag, output_flag};
+use sunstar_cli::{
+    bool_flag, duration_flag, number_flag, output_flag, parent_command, required_arg, value_flag,
+};
 use sunstar_remote::master::{admin_addr_flag, admin_command};
 
 use super::force::force_flag;
@@ -11,34 +13,23 @@ use super::{backups, plan, usage};
 
 /// The command line of `sunstar ctl`, with all its subcommands.
 pub fn command() -> Command {
-    Command::new("ctl")
-        .about("Query and administer a running cluster")
+    parent_command("ctl", "Query and administer a running cluster")
         .after_help(CTL_HELP)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(status_command())
-        .subcommand(
+        .subcommands([
+            status_command(),
             view_command("health", "Check the cluster's health and list any problems")
                 .after_help(HEALTH_HELP),
-        )
-        .subcommand(
             view_command("nodes", "List nodes: whether each is up or draining, and what it holds").arg(epoch_arg()),
-        )
-        .subcommand(
             view_command("groups", "List groups with their members, slots and progress").arg(epoch_arg()),
-        )
-        .subcommand(
             view_command("shards", "Show which group owns which slots, and which slots are moving")
                 .arg(epoch_arg()),
-        )
-        .subcommand(
             view_command("epochs", "List changes to the shard map, newest last").arg(
                 number_flag("last", "COUNT").default_value("20").help("Number of epochs to show"),
             ),
-        )
-        .subcommand(usage::command())
+            usage::command(),
+        ])
         .subcommands(plan::commands())
-        .subcommand(
+        .subcommands([
             change_command("join", "Add groups and give them an even share of the slots")
                 .arg(
                     number_flag("groups", "COUNT")
@@ -52,42 +43,30 @@ pub fn command() -> Command {
                         .default_value("1")
                         .help("Leaders per new group, each on a different node; clients can write to any of them"),
                 ),
-        )
-        .subcommand(
             change_command("leave", "Move all slots of these groups to the other groups")
-                .arg(Arg::new("groups").value_name("GROUP,…").required(true).help("Such as g5,g6")),
-        )
-        .subcommand(
+                .arg(required_arg("groups", "GROUP,…", "Such as g5,g6")),
             admin_command("forget", "Remove a group from the shard map once it has left and holds no slots").arg(
-                Arg::new("group").value_name("GROUP").required(true).help("A group, such as g5"),
+                required_arg("group", "GROUP", "A group, such as g5"),
             ),
-        )
-        .subcommand(user_command())
-        .subcommand(
+            user_command(),
             Command::new("reload")
                 .about("Have nodes read their log level, certificates and [security] settings again")
                 .args([admin_addr_flag("Admin addresses of the nodes to reload"), output_flag()]),
-        )
-        .subcommand(move_command())
-        .subcommand(gather_slots_command())
-        .subcommand(change_command("spread", "Give every group an even share of the slots, to use all cores"))
-        .subcommand(
+            move_command(),
+            gather_slots_command(),
+            change_command("spread", "Give every group an even share of the slots, to use all cores"),
             change_command("drain", "Move all replicas off a node, so that it can be stopped").arg(node_arg()),
-        )
-        .subcommand(admin_command("undrain", "Let a node hold replicas again").arg(node_arg()))
-        .subcommand(
+            admin_command("undrain", "Let a node hold replicas again").arg(node_arg()),
             admin_command("decommission", "Drain a node, wait until it holds nothing, and remove it")
                 .args([node_arg(), timeout_arg(), force_flag()]),
-        )
-        .subcommand(
             group_change_command("move-leader", "Make one of its voters the leader of a group or lane")
                 .arg(group_node_arg()),
-        )
-        .subcommand(group_commands())
-        .subcommand(member_command())
-        .subcommand(backup::backup_arguments(admin_command("backup", "Back up one moment of the whole cluster while it serves")))
-        .subcommand(backups::command())
-        .subcommand(backup::restore_arguments(admin_command("restore", "Load a backup into a cluster of any shape")))
+            group_commands(),
+            member_command(),
+            backup::backup_arguments(admin_command("backup", "Back up one moment of the whole cluster while it serves")),
+            backups::command(),
+            backup::restore_arguments(admin_command("restore", "Load a backup into a cluster of any shape")),
+        ])
 }
 
 const CTL_HELP: &str = "\
@@ -106,20 +85,15 @@ it also checks that the node is ready and does not suspect data loss, so list al
 Exit codes: 0 healthy; 1 unhealthy, with the reasons; 3 health could not be determined.";
 
 fn status_command() -> Command {
+    let hash_help = "Show each replica's state hash; hashes must match at the same applied index";
     Command::new("status")
         .about("Show nodes, cores and groups; exit with 0 if every queried node is ready")
         .arg(admin_addr_flag("Admin addresses of the nodes to query; all are queried"))
-        .arg(
-            Arg::new("hash").long("hash").action(ArgAction::SetTrue).help(
-                "Show each replica's state hash; hashes must match at the same applied index",
-            ),
-        )
-        .arg(watch_flag())
-        .arg(output_flag())
+        .args([bool_flag("hash", hash_help), watch_flag(), output_flag()])
 }
 
 fn user_command() -> Command {
-    let name = Arg::new("name").value_name("NAME").required(true).help("The user");
+    let name = required_arg("name", "NAME", "The user");
     let rules = Arg::new("rules")
         .value_name("RULE")
         .num_args(0..)
@@ -129,10 +103,7 @@ fn user_command() -> Command {
         .long("new-password-file")
         .value_name("FILE")
         .help("After the rules, give the user the password in this file");
-    Command::new("user")
-        .about("List and change the cluster's users")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
+    parent_command("user", "List and change the cluster's users")
         .subcommand(admin_command("list", "List the users and their rules"))
         .subcommand(
             admin_command("set", "Create or change a user").args([&name, &rules, &password]),
@@ -149,10 +120,7 @@ fn view_command(name: &'static str, about: &'static str) -> Command {
 }
 
 fn change_command(name: &'static str, about: &'static str) -> Command {
-    let wait = Arg::new("wait")
-        .long("wait")
-        .action(ArgAction::SetTrue)
-        .help("Wait until all slots and replicas have moved, and show progress");
+    let wait = bool_flag("wait", "Wait until all slots and replicas have moved, and show progress");
     admin_command(name, about).args([wait, timeout_arg(), force_flag()])
 }
 
@@ -161,14 +129,11 @@ fn timeout_arg() -> Arg {
 }
 
 fn node_arg() -> Arg {
-    Arg::new("node").value_name("NODE").required(true).help("The node, such as n2")
+    required_arg("node", "NODE", "The node, such as n2")
 }
 
 fn gather_slots_command() -> Command {
-    let auto = Arg::new("auto")
-        .long("auto")
-        .action(ArgAction::SetTrue)
-        .help("Let the cluster spread them again when that pays");
+    let auto = bool_flag("auto", "Let the cluster spread them again when that pays");
     change_command("gather", "Move all slots into one group, or into few if none has room")
         .arg(auto)
 }
@@ -176,17 +141,12 @@ fn gather_slots_command() -> Command {
 fn move_command() -> Command {
     let slots =
         Arg::new("slots").value_name("SLOTS").help("Slots and slot ranges, such as 0-99,200");
-    let half = Arg::new("half-of")
-        .long("half-of")
-        .value_name("GROUP")
-        .help("Move the upper half of this group's slots instead of SLOTS");
-    let to =
-        Arg::new("to").long("to").value_name("GROUP").required(true).help("The destination group");
+    let help = "Move the upper half of this group's slots instead of SLOTS";
+    let half = value_flag("half-of", "GROUP", help);
+    let to = value_flag("to", "GROUP", "The destination group").required(true);
     let which = ArgGroup::new("which").args(["slots", "half-of"]).required(true);
     change_command("move", "Move slots to a group")
-        .arg(slots)
-        .arg(half)
-        .arg(to)
+        .args([slots, half, to])
         .group(which)
         .after_help(MOVE_HELP)
 }
@@ -200,24 +160,16 @@ A slot stays available while it moves, except for a short pause at the final han
 `join` or `leave` rebalances the slots.";
 
 fn member_command() -> Command {
+    let incarnation =
+        value_flag("incarnation", "HEX", "The incarnation to admit, if several try to connect");
     let replace = Command::new("replace")
         .about("Readmit a node that lost its data directory")
         .after_help(REPLACE_HELP)
-        .arg(Arg::new("node").value_name("NODE").required(true).help("The node, such as n2"))
-        .arg(
-            Arg::new("incarnation")
-                .long("incarnation")
-                .value_name("HEX")
-                .help("The incarnation to admit, if several try to connect"),
-        )
+        .args([node_arg(), incarnation])
         .arg(admin_addr_flag("Admin addresses of other nodes; the first that answers is used"))
         .args(wait_args())
         .arg(output_flag());
-    Command::new("member")
-        .about("Manage a node's membership in all its groups")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(replace)
+    parent_command("member", "Manage a node's membership in all its groups").subcommand(replace)
 }
 
 const REPLACE_HELP: &str = "\
@@ -230,47 +182,33 @@ interrupted, run it again through any node to continue.
 Exit code 0: done, or nothing to do.";
 
 fn group_node_arg() -> Arg {
-    Arg::new("node").value_name("NODE").required(true).help("A node, such as n4")
+    required_arg("node", "NODE", "A node, such as n4")
 }
 
 fn group_commands() -> Command {
-    let nodes =
-        Arg::new("nodes").value_name("NODE,…").required(true).help("Nodes, such as n4,n5,n6");
-    let learner = Arg::new("learner")
-        .long("learner")
-        .action(ArgAction::SetTrue)
-        .help("Add it as a learner, which receives the log but does not vote");
-    Command::new("group")
-        .about("Show or change the members of a group, through any node")
+    let nodes = required_arg("nodes", "NODE,…", "Nodes, such as n4,n5,n6");
+    let learner =
+        bool_flag("learner", "Add it as a learner, which receives the log but does not vote");
+    parent_command("group", "Show or change the members of a group, through any node")
         .after_help(GROUP_HELP)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(group_command(
-            "members",
-            "Show the leader, voters and learners, with their replication progress",
-        ))
-        .subcommand(
+        .subcommands([
+            group_command(
+                "members",
+                "Show the leader, voters and learners, with their replication progress",
+            ),
             group_change_command("add", "Add a node; it becomes a voter once it has caught up")
                 .args([group_node_arg(), learner, force_flag()]),
-        )
-        .subcommand(
             group_change_command("remove", "Remove a node from the group").arg(group_node_arg()),
-        )
-        .subcommand(
             group_change_command("promote", "Make a learner a voter once it has caught up")
                 .arg(group_node_arg()),
-        )
-        .subcommand(
             group_change_command(
                 "set",
                 "Make these nodes the voters, in one change, once they have caught up",
             )
             .args([nodes, force_flag()]),
-        )
-        .subcommand(
             group_change_command("transfer", "Transfer leadership to a voter")
                 .arg(group_node_arg()),
-        )
+        ])
 }
 
 const GROUP_HELP: &str = "\
@@ -288,7 +226,7 @@ Exit code 0: done, or nothing to do.";
 fn group_command(name: &'static str, about: &'static str) -> Command {
     Command::new(name)
         .about(about)
-        .arg(Arg::new("group").value_name("GROUP").required(true).help("A group, such as g1"))
+        .arg(required_arg("group", "GROUP", "A group, such as g1"))
         .arg(admin_addr_flag("Admin addresses; the first that answers is used"))
         .arg(output_flag())
 }
@@ -300,10 +238,7 @@ fn group_change_command(name: &'static str, about: &'static str) -> Command {
 /// Returns the `--no-wait` and `--timeout` flags.
 fn wait_args() -> [Arg; 2] {
     [
-        Arg::new("no-wait")
-            .long("no-wait")
-            .action(ArgAction::SetTrue)
-            .help("Return as soon as the change has started"),
+        bool_flag("no-wait", "Return as soon as the change has started"),
         duration_flag("timeout").default_value("60").help("Maximum time to wait"),
     ]
 }

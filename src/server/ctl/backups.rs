@@ -8,7 +8,7 @@ use sunstar_admin::{PlacementOperation, PlacementView};
 use sunstar_backup_driver::wall_time;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::table::render;
-use sunstar_cli::{is_json, seconds};
+use sunstar_cli::{is_json, required_arg, seconds};
 use sunstar_metrics::SupervisionReport;
 use sunstar_placement::{BackupEntry, CatalogueChange, Schedule, Stage, mebibytes};
 use sunstar_remote::asking::AdminError;
@@ -38,8 +38,7 @@ struct Retention {
 }
 
 pub(super) fn command() -> Command {
-    let location =
-        |help: &'static str| Arg::new("location").value_name("DIR|URL").required(true).help(help);
+    let location = |help: &'static str| required_arg("location", "DIR|URL", help);
     let every = Arg::new("every").long("every").value_name("DURATION");
     let keep = Arg::new("keep").long("keep").value_name("COUNT|DURATION|all");
     let schedule = admin_command("schedule", "Have the cluster take backups and delete old ones")
@@ -119,12 +118,9 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         _ => None,
     };
     show(None, || {
-        let changed = change
-            .clone()
-            .map(|it| master.ensure(&PlacementOperation::Backups { change: Some(it) }));
-        let view = changed
-            .transpose()
-            .and_then(|_| master.request(&PlacementOperation::Backups { change: None }));
+        let operation = |change| PlacementOperation::Backups { change };
+        let changed = change.clone().map(|it| master.ensure(&operation(Some(it))));
+        let view = changed.transpose().and_then(|_| master.request(&operation(None)));
         view.and_then(|view| render_backups(&view, as_json))
             .unwrap_or_else(|why| CommandOutput::from_error(&why, as_json))
     })
@@ -149,10 +145,8 @@ fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, 
     } else {
         let mut lines = vec![SupervisionReport::new(outlook, &[], wall_time()).backups];
         lines.extend(status.troubles.iter().map(|trouble| format!("warning: {trouble}")));
-        let rows: Vec<_> = [header_row(&["NEWEST CUT", "WRITTEN", "TAKEN BY", "LOCATION"])]
-            .into_iter()
-            .chain(backups.iter().map(backup_row))
-            .collect();
+        let mut rows = vec![header_row(&["NEWEST CUT", "WRITTEN", "TAKEN BY", "LOCATION"])];
+        rows.extend(backups.iter().map(backup_row));
         let table = if backups.is_empty() { String::new() } else { format!("\n{}", render(&rows)) };
         format!("{}\n{table}", lines.join("\n"))
     };
@@ -169,12 +163,8 @@ fn backup_row(backup: &BackupEntry) -> Vec<String> {
         None => "backup".to_owned(),
     };
     let without_cut = if backup.stage() == Stage::Discarded { "discarded" } else { "unfinished" };
-    vec![
-        backup.cut_ms.map_or(without_cut.to_owned(), format_utc),
-        mebibytes(backup.bytes),
-        taker,
-        backup.location.clone(),
-    ]
+    let newest_cut = backup.cut_ms.map_or(without_cut.to_owned(), format_utc);
+    vec![newest_cut, mebibytes(backup.bytes), taker, backup.location.clone()]
 }
 
 #[cfg(test)]
@@ -185,12 +175,9 @@ mod tests {
     fn apply_flags(flags: &str, present: Option<(u32, u32, u32)>) -> Option<(u32, u32, u32)> {
         let words = ["backups", "schedule", "/b"].into_iter().chain(flags.split_terminator(','));
         let matches = command().try_get_matches_from(words).ok()?;
-        let present = present.map(|(every_s, keep, keep_s)| Schedule {
-            every_s,
-            keep,
-            keep_s,
-            ..Schedule::default()
-        });
+        let base = Schedule::default();
+        let present =
+            present.map(|(every_s, keep, keep_s)| Schedule { every_s, keep, keep_s, ..base });
         let schedule = schedule_from_flags(matches.subcommand()?.1, present).ok()?;
         Some((schedule.every_s, schedule.keep, schedule.keep_s))
     }
@@ -200,10 +187,8 @@ mod tests {
         assert_eq!(apply_flags("", None), Some((DEFAULT_PERIOD_S, 0, DEFAULT_RETENTION_S)));
         assert_eq!(apply_flags("--every=1h", Some((60, 300, 0))), Some((3_600, 300, 0)));
         assert_eq!(apply_flags("--keep=2h", Some((60, 300, 0))), Some((60, 0, 7_200)));
-        assert_eq!(
-            apply_flags("--keep=ALL", Some((60, 0, 600))),
-            Some((60, Schedule::KEEP_ALL, 0))
-        );
+        let keeping_all = apply_flags("--keep=ALL", Some((60, 0, 600)));
+        assert_eq!(keeping_all, Some((60, Schedule::KEEP_ALL, 0)));
     }
 
     #[test]

@@ -66,14 +66,13 @@ impl ChangeCommand {
             "forget" => {
                 Request::SingleOperation(PlacementOperation::Forget { group: group("group")? })
             }
+            "move" if let Some(of) = text("half-of") => {
+                Request::MoveHalfOfSlots { from: parse_group(&of)?, to: group("to")? }
+            }
             "move" => {
-                if let Some(of) = text("half-of") {
-                    Request::MoveHalfOfSlots { from: parse_group(&of)?, to: group("to")? }
-                } else {
-                    let slots = slot_runs::parse(&text("slots").unwrap_or_default());
-                    let (slots, to) = (slots.map_err(Failure::usage)?, group("to")?);
-                    Request::SingleOperation(PlacementOperation::Move { slots, to })
-                }
+                let slots = slot_runs::parse(&text("slots").unwrap_or_default());
+                let (slots, to) = (slots.map_err(Failure::usage)?, group("to")?);
+                Request::SingleOperation(PlacementOperation::Move { slots, to })
             }
             "gather" => Request::SingleOperation(PlacementOperation::Gather {
                 auto: matches.get_flag("auto"),
@@ -242,10 +241,8 @@ impl ChangeCommand {
 
     /// Prints a progress line at a limited rate, if it has changed.
     fn print_progress(&self, left: &str, last: &mut String, pauses: &PollTimer) {
-        if left != last
-            && pauses.polls_left().is_multiple_of(POLLS_PER_PROGRESS_LINE)
-            && !self.as_json
-        {
+        let is_due = pauses.polls_left().is_multiple_of(POLLS_PER_PROGRESS_LINE);
+        if left != last && is_due && !self.as_json {
             eprintln!("{left}");
         }
         left.clone_into(last);

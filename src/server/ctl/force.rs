@@ -1,12 +1,11 @@
 //! The `--force` flag, which allows a change that the shard master would reject as harmful.
 
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgMatches};
+use sunstar_cli::bool_flag;
 
 pub(super) fn force_flag() -> Arg {
-    Arg::new("force")
-        .long("force")
-        .action(ArgAction::SetTrue)
-        .help("Go on even if a node becomes too full, is away, or a group then survives less")
+    let help = "Go on even if a node becomes too full, is away, or a group then survives less";
+    bool_flag("force", help)
 }
 
 /// Returns whether `--force` was given. False if the command has no `--force` flag.

@@ -28,7 +28,7 @@ pub(crate) struct GroupCommand {
     client: MasterClient,
     group: GroupId,
     operation: GroupOperation,
-    /// How long to wait for the change to finish. `Deleted` means not to wait.
+    /// How long to wait for the change to finish. `None` means not to wait.
     timeout: Option<Duration>,
     is_forced: bool,
     as_json: bool,
@@ -141,12 +141,8 @@ impl GroupCommand {
 
 /// Builds the error for a change that has started but not finished in time.
 fn timeout_error(members: &GroupMembers) -> ChangeError {
-    let trouble = ChangeError::new(
-        Failure::unreachable,
-        "late",
-        "the change has begun but is not finished",
-        PROGRESS_HINT,
-    );
+    let message = "the change has begun but is not finished";
+    let trouble = ChangeError::new(Failure::unreachable, "late", message, PROGRESS_HINT);
     add_members_to_error(trouble, members)
 }
 
@@ -203,15 +199,10 @@ fn members_table(members: &GroupMembers) -> String {
     let mut text = format!("{group}: term {term}, leader {leader}, commit {commit_index}\n\n");
     text.push_str("NODE  MEMBER            UP   MATCH       LAG\n");
     for replica in &members.replicas {
-        let node = &replica.node;
+        let (node, role) = (replica.node.to_string(), role_label(replica.node, members));
+        let (index, lag) = (replica.match_index.0, replica.lag);
         let up = if replica.up { "yes" } else { "no" };
-        let line = format!(
-            "{:<4}  {:<16}  {up:<3}  {:<10}  {}",
-            node.to_string(),
-            role_label(*node, members),
-            replica.match_index.0,
-            replica.lag
-        );
+        let line = format!("{node:<4}  {role:<16}  {up:<3}  {index:<10}  {lag}");
         text.push_str(line.trim_end());
         text.push('\n');
     }

@@ -103,12 +103,8 @@ impl Membership {
 
 impl HealthCommand {
     pub(crate) fn from_args(matches: &ArgMatches) -> Self {
-        let as_json = is_json(matches);
-        Self {
-            master: MasterClient::from_args(matches),
-            as_json,
-            watch_interval: watch_interval(matches),
-        }
+        let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
+        Self { master, as_json, watch_interval: watch_interval(matches) }
     }
 
     /// Runs the health check. Exit code 0: healthy; 1: unhealthy; 3: health could not be determined.
@@ -127,6 +123,7 @@ impl HealthCommand {
             Err(silent) => return Err(silent),
         };
         let liveness = self.master.liveness()?;
+        let drained = down_nodes(&view, &liveness).filter(|it| is_drained(&view, it));
         let mut findings = Findings {
             epoch: view.epoch,
             group_count: view.groups.len(),
@@ -135,10 +132,7 @@ impl HealthCommand {
             detected: check_liveness(&view, &liveness),
             master_responded: true,
             membership: Membership::from_view(&view),
-            drained: down_nodes(&view, &liveness)
-                .filter(|it| is_drained(&view, it))
-                .cloned()
-                .collect(),
+            drained: drained.cloned().collect(),
             balance_candidates: balance_candidates(&view, &liveness),
             ..Findings::default()
         };
@@ -578,12 +572,8 @@ mod tests {
     #[test]
     fn only_critical_node_problems_fail_the_health_check() {
         let code = |rule: &str, severity| {
-            let problem = Problem {
-                rule: rule.to_owned(),
-                severity,
-                message: "it".to_owned(),
-                ..Problem::default()
-            };
+            let (rule, message) = (rule.to_owned(), "it".to_owned());
+            let problem = Problem { rule, severity, message, ..Problem::default() };
             let shown = Findings::default().with_problems(vec![problem]).render(false);
             assert!(shown.text.contains("\n  it"), "{shown:?}");
             shown.code
@@ -606,8 +596,8 @@ mod tests {
                 nodes: vec![NodeId(node)],
                 ..rule.finding(node, "it is full".to_owned()).to_problem()
             };
-            let unbalanced = balance_candidates(&view, &[(1, true), (2, true)]);
-            let findings = Findings { balance_candidates: unbalanced, ..Findings::default() };
+            let balance_candidates = balance_candidates(&view, &[(1, true), (2, true)]);
+            let findings = Findings { balance_candidates, ..Findings::default() };
             let shown = findings.with_problems(full.iter().map(problem).collect()).render(false);
             shown.text.contains("--balance on")
         };

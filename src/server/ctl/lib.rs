@@ -46,13 +46,9 @@ pub fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
         }
         ("reload", _) => Ok(users::reload(matches)),
         ("user", Some((name, matches))) => users::run_user_command(name, matches),
-        ("move-leader", _) => GroupCommand::parse("transfer", matches).map(|command| command.run()),
-        ("group", Some((name, matches))) => {
-            GroupCommand::parse(name, matches).map(|command| command.run())
-        }
-        ("member", Some((_, matches))) => {
-            ReplaceCommand::from_args(matches).map(|command| command.run())
-        }
-        _ => ChangeCommand::from_args(name, matches).map(|command| command.run()),
+        ("move-leader", _) => Ok(GroupCommand::parse("transfer", matches)?.run()),
+        ("group", Some((name, matches))) => Ok(GroupCommand::parse(name, matches)?.run()),
+        ("member", Some((_, matches))) => Ok(ReplaceCommand::from_args(matches)?.run()),
+        _ => Ok(ChangeCommand::from_args(name, matches)?.run()),
     }
 }

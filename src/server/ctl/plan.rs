@@ -2,18 +2,19 @@
 
 use std::process::ExitCode;
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use serde_json::json;
 use sunstar_admin::{PlacementOperation, PlacementView};
 use sunstar_base::{GroupId, NodeId, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{is_json, seconds};
+use sunstar_cli::{bool_flag, is_json, required_arg, seconds, value_flag};
 use sunstar_metrics::SupervisionReport;
 use sunstar_placement::{PlanStatus, ZoneExposure};
 use sunstar_remote::asking::AdminError;
 use sunstar_remote::master::{MasterClient, admin_command};
 
 use super::force::{force_flag, is_forced};
+use super::views::all_groups;
 use super::watching::{CommandOutput, show, watch_flag, watch_interval};
 
 const PLAN_HELP: &str = "\
@@ -28,48 +29,26 @@ Examples:
   sunstar ctl policy --replace-after 10m --balance on";
 
 pub(super) fn commands() -> [Command; 6] {
-    let flag = |name: &'static str, help: &'static str| {
-        Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
-    };
-    let value = |name: &'static str, placeholder: &'static str, help: &'static str| {
-        Arg::new(name).long(name).value_name(placeholder).help(help)
-    };
-    let node = Arg::new("node").value_name("NODE").required(true).help("The node, such as n2");
-    let groups = Arg::new("groups")
-        .value_name("GROUP,…")
-        .value_delimiter(',')
-        .required(true)
-        .help("Such as g1,g4");
+    let node = required_arg("node", "NODE", "The node, such as n2");
+    let groups = required_arg("groups", "GROUP,…", "Such as g1,g4").value_delimiter(',');
+    let pause = bool_flag("pause", "Have it take no further step; those under way finish");
+    let resume = bool_flag("resume", "Let it go on");
+    let replicas = value_flag("replicas", "COUNT", "Replicas of each group: 1, 3, 5 or 7")
+        .value_parser(value_parser!(u8));
+    let help = "Rebuild a node's replicas once it is down for so long, or never";
+    let replace_after = value_flag("replace-after", "DURATION", help).value_parser(seconds::parse);
+    let balance = value_flag("balance", "on|off", "Even out the nodes' bytes and load")
+        .value_parser(clap::builder::BoolishValueParser::new());
+    let leader_zone = value_flag("leader-zone", "ZONE", "Have leaders in this zone, or in any");
     [
         admin_command("plan", "Show what the cluster does next by itself, and why")
-            .arg(
-                flag("pause", "Have it take no further step; those under way finish")
-                    .conflicts_with("resume"),
-            )
-            .args([flag("resume", "Let it go on"), watch_flag()])
+            .args([pause.conflicts_with("resume"), resume, watch_flag()])
             .after_help(PLAN_HELP),
         admin_command(
             "policy",
             "Show or change the number of replicas, repair, balancing and the leaders' zone",
         )
-        .arg(
-            value("replicas", "COUNT", "Replicas of each group: 1, 3, 5 or 7")
-                .value_parser(value_parser!(u8)),
-        )
-        .arg(
-            value(
-                "replace-after",
-                "DURATION",
-                "Rebuild a node's replicas once it is down for so long, or never",
-            )
-            .value_parser(seconds::parse),
-        )
-        .arg(
-            value("balance", "on|off", "Even out the nodes' bytes and load")
-                .value_parser(clap::builder::BoolishValueParser::new()),
-        )
-        .arg(value("leader-zone", "ZONE", "Have leaders in this zone, or in any"))
-        .arg(force_flag())
+        .args([replicas, replace_after, balance, leader_zone, force_flag()])
         .after_help(POLICY_HELP),
         admin_command("away", "Mark a node as under maintenance, so that it is not replaced")
             .arg(&node),
@@ -115,10 +94,8 @@ fn parse_change(name: &str, matches: &ArgMatches) -> Result<Option<PlacementOper
         }
         "pin" | "unpin" => {
             let groups: Result<_, _> = texts("groups").map(str::parse::<GroupId>).collect();
-            PlacementOperation::Pin {
-                groups: groups.map_err(Failure::usage)?,
-                pinned: name == "pin",
-            }
+            let groups = groups.map_err(Failure::usage)?;
+            PlacementOperation::Pin { groups, pinned: name == "pin" }
         }
         "plan" => {
             let [pause, resume] = ["pause", "resume"].map(|it| matches.get_flag(it));
@@ -152,8 +129,7 @@ fn check_zone_exists(zone: &str, master: &MasterClient) -> Result<(), Failure> {
 pub(super) fn zone_risks(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<ZoneExposure> {
     let Some(outlook) = &view.outlook else { return Vec::new() };
     let down: Vec<_> = liveness.iter().filter(|it| !it.1).map(|it| NodeId(it.0)).collect();
-    let groups = [&view.meta].into_iter().chain(&view.groups);
-    let groups: Vec<_> = groups
+    let groups: Vec<_> = all_groups(view)
         .map(|it| (it.group, &it.members[..], it.slot_count.try_into().unwrap_or(u16::MAX)))
         .collect();
     outlook.policy.zone_exposures_of(&groups, &down)

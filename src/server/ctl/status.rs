@@ -50,17 +50,9 @@ fn node_json(address: &str, answer: &Result<NodeStatus, String>) -> Value {
 }
 
 fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
-    let mut nodes = vec![owned_row([
-        "NODE",
-        "READY",
-        "CORES",
-        "GROUPS",
-        "LEADS",
-        "COMMANDS",
-        "READS",
-        "STATE BYTES",
-        "STALLS",
-    ])];
+    let headings =
+        ["NODE", "READY", "CORES", "GROUPS", "LEADS", "COMMANDS", "READS", "STATE BYTES", "STALLS"];
+    let mut nodes = vec![owned_row(headings)];
     let mut groups = vec![owned_row([
         "GROUP",
         "NODE",
@@ -73,14 +65,9 @@ fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
         "STATE HASH",
         "CORE",
     ])];
-    let mut lanes = vec![owned_row([
-        "LANE",
-        "AS SEEN BY",
-        "LEADER",
-        "FRONTIER",
-        "BEHIND BY MS",
-        "ENTRIES THAT WAIT",
-    ])];
+    let headings =
+        ["LANE", "AS SEEN BY", "LEADER", "FRONTIER", "BEHIND BY MS", "ENTRIES THAT WAIT"];
+    let mut lanes = vec![owned_row(headings)];
     let (mut refused, mut errors) = (String::new(), String::new());
     for (_, answer) in answers {
         match answer {
@@ -108,7 +95,7 @@ fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
     format!("{}{refused}{keys}\n{}{lanes}{errors}", render(&nodes), render(&groups))
 }
 
-/// Describes where keys are placed, according to the node with the newest shard map. `Deleted` for older releases.
+/// Describes where keys are placed, according to the node with the newest shard map. `None` for older releases.
 fn key_placement_note<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let newest = nodes.max_by_key(|status| status.json["epoch"].as_u64())?;
     Some(format!("\n{}\n", newest.json["keys"]["text"].as_str()?))
@@ -268,10 +255,8 @@ pub(crate) mod tests {
         status.json["peers"] =
             json!([peer(2, 1_234_567), peer(3, -1_234_567), peer(4, 10_400), { "node": 5 }]);
         let said = said(&status);
-        assert!(
-            said.len() == 1 && said[0].contains("n2 is 1234 ms ahead of that of n1"),
-            "{said:?}"
-        );
+        assert_eq!(said.len(), 1, "{said:?}");
+        assert!(said[0].contains("n2 is 1234 ms ahead of that of n1"), "{said:?}");
     }
 
     #[test]

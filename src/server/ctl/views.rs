@@ -105,15 +105,8 @@ pub(super) fn header_row(texts: &[&str]) -> Vec<String> {
 }
 
 fn nodes_table(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
-    let mut rows = vec![header_row(&[
-        "NODE",
-        "UP",
-        "STATE",
-        "REPLICAS",
-        "TO LEAD",
-        "CLIENT ADDRESS",
-        "PEER ADDRESS",
-    ])];
+    let headings = ["NODE", "UP", "STATE", "REPLICAS", "TO LEAD", "CLIENT ADDRESS", "PEER ADDRESS"];
+    let mut rows = vec![header_row(&headings)];
     let policy = view.outlook.as_ref().map(|it| it.policy.clone()).unwrap_or_default();
     for NodePlacement { node, client_address, peer_address, draining } in &view.nodes {
         let count =
@@ -186,12 +179,8 @@ fn shards_table(view: &PlacementView) -> String {
     runs.sort_unstable_by_key(|(run, _)| *run);
     let mut rows = vec![header_row(&["SLOTS", "COUNT", "GROUP", "MEMBERS"])];
     for (run, group) in runs {
-        rows.push(vec![
-            slot_runs::format(&[run]),
-            slot_runs::count(&[run]).to_string(),
-            group.group.to_string(),
-            format_nodes(&group.members),
-        ]);
+        let (slots, count) = (slot_runs::format(&[run]), slot_runs::count(&[run]).to_string());
+        rows.push(vec![slots, count, group.group.to_string(), format_nodes(&group.members)]);
     }
     let moving = PendingMoves::from_view(view);
     format!("epoch {}: {}\n\n{}", view.epoch, moving.text(), render(&rows))
@@ -206,12 +195,8 @@ fn epochs_table(PlacementView { epoch, history, .. }: &PlacementView, last: usiz
         rows.push(header_row(&[&FIRST_EPOCH.to_string(), "-", "the first start", "-"]));
     }
     for EpochView { epoch, at_ms, what, by } in history {
-        rows.push(vec![
-            epoch.to_string(),
-            format_utc(*at_ms),
-            what.clone(),
-            by.as_deref().unwrap_or("-").to_owned(),
-        ]);
+        let by = by.as_deref().unwrap_or("-").to_owned();
+        rows.push(vec![epoch.to_string(), format_utc(*at_ms), what.clone(), by]);
     }
     render(&rows)
 }
@@ -253,28 +238,25 @@ impl PendingMoves {
     }
 
     pub(super) fn text(self) -> String {
-        let Self {
-            arriving_slots,
-            leaving_slots,
-            lagging_groups,
-            misplaced_groups,
-            unreported_groups,
-        } = self;
         let parts = [
-            (arriving_slots, "slot moving", "slots moving"),
+            (self.arriving_slots, "slot moving", "slots moving"),
             (
-                leaving_slots,
+                self.leaving_slots,
                 "slot still to be released by its old group",
                 "slots still to be released by their old groups",
             ),
-            (lagging_groups as u64, "group on an older shard map", "groups on an older shard map"),
             (
-                misplaced_groups as u64,
+                self.lagging_groups as u64,
+                "group on an older shard map",
+                "groups on an older shard map",
+            ),
+            (
+                self.misplaced_groups as u64,
                 "group moving to other nodes",
                 "groups moving to other nodes",
             ),
             (
-                unreported_groups as u64,
+                self.unreported_groups as u64,
                 "group without a progress report",
                 "groups without a progress report",
             ),

@@ -20,10 +20,8 @@ impl Folder {
     /// If it cannot be created.
     pub(crate) fn open_or_create(path: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(path).map_err(|error| {
-            io::Error::other(format!(
-                "cannot create {} ({error}): choose another --dir",
-                path.display()
-            ))
+            let path = path.display();
+            io::Error::other(format!("cannot create {path} ({error}): choose another --dir"))
         })?;
         Ok(Self { path: path.canonicalize()?, temp_dir: None })
     }
@@ -37,11 +35,8 @@ impl Folder {
         let places = [std::env::temp_dir(), ".".into(), "/var/tmp".into()];
         let create_in =
             |place| tempfile::Builder::new().prefix("sunstar-dev-").tempdir_in(place).ok();
-        let Some(made) = places
-            .iter()
-            .filter(|place| matches!(memory_file_system(place), Ok(None)))
-            .find_map(create_in)
-        else {
+        let on_disk = |place: &&PathBuf| matches!(memory_file_system(place), Ok(None));
+        let Some(made) = places.iter().filter(on_disk).find_map(create_in) else {
             return Err(io::Error::other(format!(
                 "{}, the current directory and /var/tmp are in memory or not writable: name a directory \
                  on a disk with --dir",

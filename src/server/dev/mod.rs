@@ -165,10 +165,8 @@ fn print_suggestions(nodes: &[Node]) {
     if let Some(port) = nodes[0].plan.resp_cluster_addr.map(|it| it.port()) {
         eprintln!("  redis-cli -c -p {port} set greeting hello   # like Redis Cluster");
     }
-    eprintln!(
-        "  {program} bench --target {} --duration 30s",
-        join(|node| &node.plan.client_address)
-    );
+    let targets = join(|node| &node.plan.client_address);
+    eprintln!("  {program} bench --target {targets} --duration 30s");
     let running = nodes.iter().rev().find_map(|node| Some((node, node.pid()?)));
     if let Some((node, pid)) = running {
         eprintln!("Kill a node under that load, and bring it back:");

@@ -1,6 +1,7 @@
 //! Writes the three nodes' configuration files, or reuses existing ones so that a cluster kept with `--dir` restarts
 //! with the same data and addresses.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -53,26 +54,20 @@ fn read_node_plan(folder: &Path, id: NodeId, options: &Options) -> Result<NodePl
     let mut layers = Layers::new();
     add_file(&mut layers, &path)?;
     let settings = Config::from_layers(&layers, &Machine::detect())?.settings;
+    let mismatch = |flag: &str, value: &dyn Display| {
+        let path = path.display();
+        Failure::usage(format!("{path} was made for {flag} {value}: give that, or another --dir"))
+    };
     if settings.node.smp as u64 != options.smp {
-        return Err(Failure::usage(format!(
-            "{} was made for --smp {}: give that, or another --dir",
-            path.display(),
-            settings.node.smp
-        )));
+        return Err(mismatch("--smp", &settings.node.smp));
     }
     let groups = &layers.get("cluster.groups").text;
     if options.groups.is_some_and(|wanted| wanted.to_string() != *groups) {
-        let path = path.display();
-        return Err(Failure::usage(format!(
-            "{path} was made for --groups {groups}: give that, or another --dir"
-        )));
+        return Err(mismatch("--groups", groups));
     }
     let lanes = layers.get("cluster.lanes").text.parse().unwrap_or(1);
     if options.lanes.is_some_and(|wanted| wanted != lanes) {
-        let path = path.display();
-        return Err(Failure::usage(format!(
-            "{path} was made for --lanes {lanes}: give that, or another --dir"
-        )));
+        return Err(mismatch("--lanes", &lanes));
     }
     let (resp, plain) =
         (settings.resp_addr.first().copied(), settings.resp_plain_addr.first().copied());
@@ -191,7 +186,7 @@ struct ExtraPorts {
 fn config_text(
     folder: &Path,
     node: &NodeInfo,
-    ExtraPorts { admin, redis_plain: plain, redis_cluster: cluster }: ExtraPorts,
+    ExtraPorts { admin, redis_plain, redis_cluster }: ExtraPorts,
     nodes: &[NodeInfo],
     &Options { smp, groups, lanes, .. }: &Options,
     memory: u64,
@@ -205,7 +200,7 @@ fn config_text(
         "# Written by `sunstar dev`.\n\
          [node]\nid = \"{}\"\ndata_dir = {data_dir}\n\n\
          [network]\nclient_addr = \"{}\"\npeer_addr = \"{}\"\nadmin_addr = \"127.0.0.1:{admin}\"\n\n\
-         [resp]\nplain_addr = \"127.0.0.1:{plain}\"\naddr = \"127.0.0.1:{cluster}\"\n\n\
+         [resp]\nplain_addr = \"127.0.0.1:{redis_plain}\"\naddr = \"127.0.0.1:{redis_cluster}\"\n\n\
          [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n{lanes}\
          auto_placement = {auto_placement}\n\n\
          [security]\nprotected_mode = true\n\n\
@@ -244,10 +239,8 @@ mod tests {
     #[test]
     fn resp_forward_serves_non_cluster_clients_at_resp_port() {
         let folder = tempfile::tempdir().expect("a folder");
-        let with = |groups| {
-            plan(folder.path(), &Options { groups, resp_forward: true, ..test_options(1) })
-        };
-        let first = &with(None).expect("read")[0];
+        let options = Options { groups: None, resp_forward: true, ..test_options(1) };
+        let first = &plan(folder.path(), &options).expect("read")[0];
         assert_eq!(first.resp_plain_addr, "127.0.0.1:20100".parse().ok());
         assert!(first.resp_cluster_addr.is_some());
     }

@@ -13,11 +13,11 @@ use std::ops::Range;
 /// # Errors
 /// If no range of that size is free.
 pub(crate) fn find_free_range(count: u16, reserved: &[Range<u16>]) -> io::Result<u16> {
-    let start =
-        u16::try_from(std::process::id() * PORTS_PER_PROCESS % u32::from(PORT_MAX - PORT_MIN))
-            .expect("below LAST");
-    let candidates = (0..(PORT_MAX - PORT_MIN) / count)
-        .map(|step| PORT_MIN + (start + step * count) % (PORT_MAX - PORT_MIN - count));
+    let span = PORT_MAX - PORT_MIN;
+    let start = std::process::id() * PORTS_PER_PROCESS % u32::from(span);
+    let start = u16::try_from(start).expect("below PORT_MAX");
+    let candidates =
+        (0..span / count).map(|step| PORT_MIN + (start + step * count) % (span - count));
     let is_available = |port| !reserved.iter().any(|it| it.contains(&port)) && is_free(port);
     for first in candidates {
         if (first..first + count).all(is_available) {

@@ -1,46 +1,35 @@
 //! The command line of `sunstar inspect`.
 
-use clap::{Arg, ArgAction, Command};
+use clap::Command;
 use sunstar_backup_driver as backup;
-use sunstar_cli::output_flag;
+use sunstar_cli::{bool_flag, output_flag, parent_command, required_arg, value_flag};
 
 use crate::base::GroupId;
 
 pub(crate) fn command() -> Command {
-    let core = Arg::new(CORE_ARG)
-        .long(CORE_ARG)
-        .value_name("NUMBER")
-        .value_parser(clap::value_parser!(u16))
-        .help("Only this core's directory");
-    let group = Arg::new(GROUP_ARG)
-        .long(GROUP_ARG)
-        .value_name("GROUP")
-        .value_parser(clap::value_parser!(GroupId))
-        .help("Only this group, such as g1");
-    let entries = Arg::new(ENTRIES_ARG)
-        .long(ENTRIES_ARG)
-        .action(ArgAction::SetTrue)
-        .help("List what each batch holds: entries, hard states, restarts");
+    let core = value_flag(CORE_ARG, "NUMBER", "Only this core's directory")
+        .value_parser(clap::value_parser!(u16));
+    let group = value_flag(GROUP_ARG, "GROUP", "Only this group, such as g1")
+        .value_parser(clap::value_parser!(GroupId));
+    let entries =
+        bool_flag(ENTRIES_ARG, "List what each batch holds: entries, hard states, restarts");
     let of_cores = |name, about| subcommand(name, about).arg(core.clone()).arg(group.clone());
-    Command::new("inspect")
-        .about("Show and verify the data directory of a stopped node")
+    parent_command("inspect", "Show and verify the data directory of a stopped node")
         .after_help(INSPECT_HELP)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(subcommand("superblock", "Show both superblock slots and which is current"))
-        .subcommand(backup::inspect_command().arg(output_flag()))
-        .subcommand(backup::list_command().arg(output_flag()))
-        .subcommand(subcommand("map", "Show the node's shard map: nodes, groups, slots"))
-        .subcommand(
+        .subcommands([
+            subcommand("superblock", "Show both superblock slots and which is current"),
+            backup::inspect_command().arg(output_flag()),
+            backup::list_command().arg(output_flag()),
+            subcommand("map", "Show the node's shard map: nodes, groups, slots"),
             of_cores("log", "Show log segments, batches, and each group's entries in them")
                 .arg(entries),
-        )
-        .subcommand(of_cores("snapshot", "Show each snapshot's group, log position and contents"))
-        .subcommand(of_cores(
-            "sessions",
-            "Show the sessions in each group's newest snapshot, and the requests logged after \
+            of_cores("snapshot", "Show each snapshot's group, log position and contents"),
+            of_cores(
+                "sessions",
+                "Show the sessions in each group's newest snapshot, and the requests logged after \
              it",
-        ))
+            ),
+        ])
 }
 
 const INSPECT_HELP: &str = "\
@@ -50,10 +39,7 @@ looks incomplete or damaged.
 Exit codes: 0 no damage; 1 damage was found and is listed; 2 nothing could be read.";
 
 fn subcommand(name: &'static str, about: &'static str) -> Command {
-    let path = Arg::new(PATH_ARG)
-        .value_name("DIR")
-        .required(true)
-        .help("The node's data directory, or one file in it");
+    let path = required_arg(PATH_ARG, "DIR", "The node's data directory, or one file in it");
     Command::new(name).about(about).arg(path).arg(output_flag())
 }
 

@@ -39,6 +39,12 @@ pub(super) struct CoreDirectory {
     pub(super) snapshots: BTreeMap<(GroupId, Index), PathBuf>,
 }
 
+impl Filter {
+    pub(super) fn includes_group(&self, group: GroupId) -> bool {
+        self.group.is_none_or(|only| only == group)
+    }
+}
+
 impl Location {
     /// Opens the file or directory at `path`.
     ///

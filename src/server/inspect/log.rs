@@ -51,8 +51,9 @@ impl CoreLog {
         superblock: Option<&Superblock>,
     ) -> Result<Self, Failure> {
         // Read the end mark first. Otherwise a running node could advance it past the segments already read.
-        let mark = superblock.map(|it| read_end_mark(&core.path, it.log_config(core.core)));
-        let mark = mark.transpose().map_err(read_error(&core.path.join(EndMark::FILE_NAME)))?;
+        let end_mark = superblock.map(|it| read_end_mark(&core.path, it.log_config(core.core)));
+        let end_mark =
+            end_mark.transpose().map_err(read_error(&core.path.join(EndMark::FILE_NAME)))?;
         let mut parsed_log = LogView::default();
         let mut bytes_max = 0;
         for (&segment, path) in &core.segments {
@@ -63,15 +64,14 @@ impl CoreLog {
         let first =
             parsed_log.segments.iter().find_map(segment_header).map(|header| header.identity);
         let identity = first.unwrap_or_default();
-        let config = superblock
-            .map_or(LogConfig { identity, segment_bytes: bytes_max, seed: 0 }, |superblock| {
-                superblock.log_config(core.core)
-            });
-        let recovery = mark
-            .as_ref()
-            .map_or_else(|| Recovery::new(config), |mark| Recovery::with_end_mark(config, mark));
+        let inferred = LogConfig { identity, segment_bytes: bytes_max, seed: 0 };
+        let config = superblock.map_or(inferred, |it| it.log_config(core.core));
+        let recovery = match &end_mark {
+            Some(end_mark) => Recovery::with_end_mark(config, end_mark),
+            None => Recovery::new(config),
+        };
         let (recovery_result, segment_errors) = run_log_recovery(core, &parsed_log, recovery)?;
-        Ok(Self { parsed_log, recovery_result, end_mark: mark, segment_errors })
+        Ok(Self { parsed_log, recovery_result, end_mark, segment_errors })
     }
 }
 
@@ -148,25 +148,13 @@ fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
 }
 
 fn groups_table(recovered: &Recovered, wanted: &Filter) -> Table {
-    let is_wanted =
-        |(group, _): &(&GroupId, &RecoveredGroup)| wanted.group.is_none_or(|one| one == **group);
-    let rows = recovered.groups.iter().filter(is_wanted);
-    Table {
-        name: "groups",
-        columns: &[
-            "group",
-            "term",
-            "vote",
-            "first",
-            "last",
-            "last_term",
-            "reset",
-            "retired",
-            "doubt",
-        ],
-        rows: rows.map(|(group, found)| group_row(*group, found)).collect(),
-    }
+    let groups = recovered.groups.iter().filter(|(group, _)| wanted.includes_group(**group));
+    let rows = groups.map(|(group, found)| group_row(*group, found)).collect();
+    Table { name: "groups", columns: GROUP_COLUMNS, rows }
 }
+
+const GROUP_COLUMNS: &[&str] =
+    &["group", "term", "vote", "first", "last", "last_term", "reset", "retired", "doubt"];
 
 fn group_row(group: GroupId, found: &RecoveredGroup) -> Vec<Value> {
     let (first, last) = (found.entries.first(), found.entries.last());
@@ -252,8 +240,7 @@ const RECORD_COLUMNS: &[&str] =
     &["batch", "group", "record", "kind", "term", "index", "bytes", "timestamp"];
 
 fn record_rows(batch: &BatchView, wanted: &Filter) -> Vec<Vec<Value>> {
-    let records = batch.records.iter();
-    let records = records.filter(|record| wanted.group.is_none_or(|one| one == record.group));
+    let records = batch.records.iter().filter(|record| wanted.includes_group(record.group));
     let row = |record: &RecordView| {
         vec![
             batch.number.0.into(),
@@ -301,18 +288,12 @@ fn report_bad_payload(part: &mut Section, view: &LogView, segment: SegmentId, ba
         format!("{} entry {} of term {}", record.group, record.index, record.term)
     };
     let entries = batch.records.iter().filter(|record| record.entry_kind.is_some());
-    let entries: Vec<String> = entries.map(named).collect();
+    let entries = entries.map(named).collect::<Vec<_>>().join(", ");
     let BatchNumber(number) = batch.number;
     let place = format!("{segment}, offset {}: batch {number}", batch.offset);
     if batch.number <= view.durable_upto() {
-        part.add_damage(&format!(
-            "{place} was durable and its payload is bad: {}",
-            entries.join(", ")
-        ));
+        part.add_damage(&format!("{place} was durable and its payload is bad: {entries}"));
     } else {
-        part.add_note(&format!(
-            "{place} was never finished nor acknowledged: {}",
-            entries.join(", ")
-        ));
+        part.add_note(&format!("{place} was never finished nor acknowledged: {entries}"));
     }
 }

@@ -44,15 +44,11 @@ fn describe_shard_map(kept: &StoredMap, part: &mut Section) {
         columns: &["group", "members", "preferred_leader", "slots"],
         rows: map.all_groups().map(|info| group_row(info, slots(info))).collect(),
     });
-    part.add_table(Table {
-        name: "slots",
-        columns: &["first", "last", "group"],
-        rows: map
-            .ranges()
-            .into_iter()
-            .map(|(first, last, group)| vec![first.into(), last.into(), group.to_string().into()])
-            .collect(),
-    });
+    let ranges = map.ranges().into_iter();
+    let rows = ranges
+        .map(|(first, last, group)| vec![first.into(), last.into(), group.to_string().into()]);
+    let columns = &["first", "last", "group"];
+    part.add_table(Table { name: "slots", columns, rows: rows.collect() });
 }
 
 fn node_row(info: &NodeInfo) -> Vec<Value> {
@@ -62,10 +58,6 @@ fn node_row(info: &NodeInfo) -> Vec<Value> {
 
 fn group_row(info: &GroupInfo, slots: u32) -> Vec<Value> {
     let members: Vec<String> = info.members.iter().map(ToString::to_string).collect();
-    vec![
-        info.id.to_string().into(),
-        members.into(),
-        info.preferred_leader.to_string().into(),
-        slots.into(),
-    ]
+    let leader = info.preferred_leader.to_string();
+    vec![info.id.to_string().into(), members.into(), leader.into(), slots.into()]
 }

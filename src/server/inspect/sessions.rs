@@ -44,7 +44,7 @@ fn core_sections(
     let logged = logged.unwrap_or_default();
     let groups: BTreeSet<GroupId> = snapshots.keys().chain(logged.keys()).copied().collect();
     let mut parts = Vec::new();
-    for group in groups.into_iter().filter(|group| wanted.group.is_none_or(|one| one == *group)) {
+    for group in groups.into_iter().filter(|group| wanted.includes_group(*group)) {
         let mut part = Section::new(format!("{}: sessions of {group}", core.name));
         let mut covered = Index::ZERO;
         if let Some(path) = snapshots.get(&group) {

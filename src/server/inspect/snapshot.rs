@@ -18,8 +18,8 @@ pub(super) fn build_report(location: &Location, wanted: &Filter) -> Result<Repor
     }
     let mut sections = Vec::new();
     for core in location.cores(wanted)? {
-        let is_wanted = |(of, _): &(&(_, _), _)| wanted.group.is_none_or(|one| one == of.0);
-        for (_, path) in core.snapshots.iter().filter(is_wanted) {
+        let snapshots = core.snapshots.iter();
+        for (_, path) in snapshots.filter(|((group, _), _)| wanted.includes_group(*group)) {
             sections.push(describe_snapshot(&format!("{}/{}", core.name, file_name(path)), path)?);
         }
     }
@@ -34,30 +34,17 @@ pub(super) struct DecodedSnapshot {
 
 /// Decodes a snapshot file, recording any damage in `part`.
 pub(super) fn decode_snapshot(bytes: &[u8], part: &mut Section) -> Option<DecodedSnapshot> {
-    match read_snapshot(bytes) {
-        Ok((header, chunks)) => {
-            let state_machine = restore(&header, &chunks);
-            if let Err(error) = &state_machine {
-                part.add_damage(error);
-            }
-            Some(DecodedSnapshot { header, chunks: chunks.len(), state_machine })
-        }
-        Err(error) => {
-            part.add_damage(&error);
-            None
-        }
-    }
+    let (header, chunks) = read_snapshot(bytes).inspect_err(|error| part.add_damage(error)).ok()?;
+    let state_machine = restore(&header, &chunks).inspect_err(|error| part.add_damage(error));
+    Some(DecodedSnapshot { header, chunks: chunks.len(), state_machine })
 }
 
 fn describe_snapshot(name: &str, path: &Path) -> Result<Section, Failure> {
     let bytes = read_file(path)?;
     let mut part = Section::new(name);
     part.add_field("bytes", bytes.len());
-    let Some(DecodedSnapshot { header, chunks, state_machine: machine }) =
-        decode_snapshot(&bytes, &mut part)
-    else {
-        return Ok(part);
-    };
+    let Some(decoded) = decode_snapshot(&bytes, &mut part) else { return Ok(part) };
+    let DecodedSnapshot { header, chunks, state_machine } = decoded;
     part.add_field("made_by", header.identity.node.to_string());
     part.add_field("cluster", format!("{:016x}", header.identity.cluster.0));
     part.add_field("incarnation", format!("{:016x}", header.identity.incarnation.0));
@@ -69,7 +56,7 @@ fn describe_snapshot(name: &str, path: &Path) -> Result<Section, Failure> {
     part.add_field("learners", nodes_json(&header.learners));
     part.add_field("voters_to_be", nodes_json(&header.voters_next));
     part.add_field("chunks", chunks);
-    if let Ok(machine) = machine {
+    if let Ok(machine) = state_machine {
         let slots = machine.slot_counts();
         part.add_field("slots", slots.served);
         part.add_field("slots_frozen", slots.frozen);

@@ -371,10 +371,8 @@ fn json_has_the_same_fields_as_text() {
     let json: serde_json::Value = serde_json::from_str(&report.to_json("DIR")).expect("JSON");
     assert_eq!((&json["path"], &json["sound"]), (&"DIR".into(), &true.into()));
     let part = &json["parts"][0];
-    assert_eq!(
-        (&part["group"], &part["index"], &part["keys"]),
-        (&"g1".into(), &1.into(), &1.into())
-    );
+    assert_eq!(part["group"], "g1");
+    assert_eq!((&part["index"], &part["keys"]), (&1.into(), &1.into()));
     let log = made.inspect("log", &Filter { show_entries: true, ..Filter::default() });
     let log: serde_json::Value = serde_json::from_str(&log.to_json("DIR")).expect("JSON");
     assert_eq!(log["parts"][0]["groups"][0]["last"], 3);

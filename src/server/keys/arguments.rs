@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use sunstar_cli::seconds::parse_duration;
-use sunstar_cli::{byte_size, output_flag, ports};
+use sunstar_cli::{bool_flag, byte_size, output_flag, ports};
 
 use crate::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use crate::client::CommandError;
@@ -72,7 +72,8 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
             Verb::Delete => Some("del"),
             Verb::Append | Verb::Get => None,
         };
-        Command::new(name).aliases(name_in_redis)
+        Command::new(name)
+            .aliases(name_in_redis)
             .about(about)
             .after_help(AFTER_HELP)
             .arg(bytes(KEY_ARG).value_name("KEY").required(true).help("The key"))
@@ -96,9 +97,7 @@ fn common_flags() -> [Arg; 4] {
             .value_parser(parse_timeout)
             .default_value("10s")
             .help("How long to wait for a node, and then for the outcome, retries included"),
-        long("hex-key")
-            .action(ArgAction::SetTrue)
-            .help("KEY is in hexadecimal, as one with a zero byte must be"),
+        bool_flag("hex-key", "KEY is in hexadecimal, as one with a zero byte must be"),
         output_flag(),
     ]
 }

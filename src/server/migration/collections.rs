@@ -22,14 +22,9 @@ pub(super) fn to_commands<'a>(
     let date = expiry_ms.map_or(0, |date| date.max(1)).to_string();
     if (1..=COMMAND_SPLIT_BYTES).contains(&value.size()) {
         let payload = payload::dump_collection(value);
-        return Box::new(iter::once(call_of([
-            &b"RESTORE"[..],
-            key,
-            date.as_bytes(),
-            &payload,
-            b"REPLACE",
-            b"ABSTTL",
-        ])));
+        let restore =
+            call_of([&b"RESTORE"[..], key, date.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
+        return Box::new(iter::once(restore));
     }
     // Set the expiry last. If the key expired midway, the remaining elements would never expire.
     let expire = expiry_ms.map(|_| call_of([b"PEXPIREAT", key, date.as_bytes()]));

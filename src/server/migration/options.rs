@@ -8,7 +8,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::database_of;
 use sunstar_cli as cli;
 
-/// The Redis databases to import: a single one, or all supported ones if `Deleted`. Their numbers are preserved.
+/// The Redis databases to import: a single one, or all supported ones if `None`. Their numbers are preserved.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Databases(pub(super) Option<u8>);
 

@@ -39,24 +39,15 @@ impl Report {
     }
 
     pub(super) fn print(&self, options: &Options, failure: Option<&Failure>) {
-        let Self {
-            imported_keys: keys,
-            expired_keys: expired,
-            library_count: libraries,
-            change_count: changes,
-            source_fenced: fenced,
-            skipped,
-            progress,
-            ..
-        } = self;
-        let seconds = progress.elapsed_seconds();
+        let Self { imported_keys, expired_keys, library_count, change_count, skipped, .. } = self;
+        let seconds = self.progress.elapsed_seconds();
         if options.output == "json" {
             let report = json!({
-                "keys": keys,
-                "expired": expired,
-                "libraries": libraries,
-                "changes": changes,
-                "fenced": fenced,
+                "keys": imported_keys,
+                "expired": expired_keys,
+                "libraries": library_count,
+                "changes": change_count,
+                "fenced": self.source_fenced,
                 "skipped": skipped.to_json(),
                 "seconds": seconds,
                 "error": failure.map(|failure| &failure.text),
@@ -64,21 +55,23 @@ impl Report {
             return println!("{report}");
         }
         print!("{skipped}");
-        if *expired > 0 {
-            println!("already expired: {expired}");
+        if *expired_keys > 0 {
+            println!("already expired: {expired_keys}");
         }
-        if *libraries > 0 {
-            println!("function libraries: {libraries}");
+        if *library_count > 0 {
+            println!("function libraries: {library_count}");
         }
-        match fenced {
-            _ if options.dry_run && (failure.is_none() || *keys > 0) => {
-                println!("dry run: found {keys} keys to import");
+        match self.source_fenced {
+            _ if options.dry_run && (failure.is_none() || *imported_keys > 0) => {
+                println!("dry run: found {imported_keys} keys to import");
             }
             _ if failure.is_some() => {}
-            None => println!("imported {keys} keys in {seconds:.1} s"),
+            None => println!("imported {imported_keys} keys in {seconds:.1} s"),
             Some(fenced) => {
-                println!("imported {keys} keys and {changes} later writes in {seconds:.1} s");
-                println!("{}", if *fenced { WRITES_BLOCKED_NOTE } else { STILL_WRITABLE_NOTE });
+                println!(
+                    "imported {imported_keys} keys and {change_count} later writes in {seconds:.1} s"
+                );
+                println!("{}", if fenced { WRITES_BLOCKED_NOTE } else { STILL_WRITABLE_NOTE });
             }
         }
     }

@@ -57,30 +57,27 @@ impl ImportFilter {
         expiry_ms: Option<i64>,
     ) -> Result<KeyWrite, Skip> {
         let write = |key, content| Ok(KeyWrite { database, key, content, expiry_ms });
-        let value_max = self.limits.value_max;
+        let Limits { value_max, supports_collections, version, .. } = self.limits;
+        let unsupported = |name: &str| Reason::UnsupportedType(TypeName(name.to_owned()));
         let fits = |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_max);
         let reason = match (self.key_skip_reason(&key), value) {
             (Some(reason), _) => reason,
             (None, value)
-                if !self.limits.supports_collections
+                if !supports_collections
                     && (database != 0 || matches!(value, Value::Collection(_))) =>
             {
                 Reason::TargetTooOld
             }
             (None, Value::Collection(stream))
                 if !stream.stream_state().groups.is_empty()
-                    && !self.limits.version.rules().has_consumer_groups() =>
+                    && !version.rules().has_consumer_groups() =>
             {
-                Reason::UnsupportedType(TypeName(
-                    "stream with consumer groups (needs cluster version 5)".to_owned(),
-                ))
+                unsupported("stream with consumer groups (needs cluster version 5)")
             }
             (None, Value::Collection(hash))
-                if hash.has_deadlines() && !self.limits.version.rules().has_expiring_fields() =>
+                if hash.has_deadlines() && !version.rules().has_expiring_fields() =>
             {
-                Reason::UnsupportedType(TypeName(
-                    "hash with expiring fields (needs cluster version 5)".to_owned(),
-                ))
+                unsupported("hash with expiring fields (needs cluster version 5)")
             }
             (None, Value::String(value)) if value.len() <= value_max => {
                 return write(key, KeyContent::String(value));

@@ -75,18 +75,16 @@ pub(super) fn create_empty(key: &[u8], state: &StreamState) -> Vec<u8> {
 fn claim_commands<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<Item = Vec<u8>> {
     let runs = group.pending.chunk_by(|one, next| *one == PendingEntry { id: one.id, ..*next });
     let owned = runs.flat_map(|run| run.chunks(IDS_PER_COMMAND)).filter_map(move |run| {
-        let PendingEntry { owner, delivered_ms: time_ms, deliveries: count, .. } = run[0];
+        let PendingEntry { owner, delivered_ms, deliveries, .. } = run[0];
         let head = call_of([&b"XCLAIM"[..], key, &group.name, &group.consumers[owner?].name, b"0"]);
-        let options = format!("TIME {time_ms} RETRYCOUNT {count} FORCE JUSTID");
-        Some(
-            [head, call_of(run.iter().map(|it| it.id.to_string())), call_of(options.split(' '))]
-                .concat(),
-        )
+        let options = format!("TIME {delivered_ms} RETRYCOUNT {deliveries} FORCE JUSTID");
+        let ids = call_of(run.iter().map(|it| it.id.to_string()));
+        Some([head, ids, call_of(options.split(' '))].concat())
     });
     let released = group.unowned_pending.iter().filter_map(move |id| {
-        let count =
+        let deliveries =
             group.pending[group.pending.binary_search_by_key(id, |it| it.id).ok()?].deliveries;
-        let rest = format!("FAIL IDS 1 {id} RETRYCOUNT {count} FORCE");
+        let rest = format!("FAIL IDS 1 {id} RETRYCOUNT {deliveries} FORCE");
         Some([call_of([&b"XNACK"[..], key, &group.name]), call_of(rest.split(' '))].concat())
     });
     owned.chain(released)

@@ -277,10 +277,7 @@ impl Target {
                 }
                 // Before cluster version 3 there is only database 0.
                 Reply::Error(error)
-                    if matches!(
-                        Signal::read(error.as_bytes()),
-                        Some(Signal::UnknownCommand { .. })
-                    ) =>
+                    if let Some(Signal::UnknownCommand { .. }) = Signal::read(error.as_bytes()) =>
                 {
                     break;
                 }

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{is_json, output_flag, table};
+use sunstar_cli::{bool_flag, is_json, output_flag, table, value_flag};
 
 use super::joining;
 use crate::base::Micros;
@@ -22,20 +22,16 @@ unless --save is given.
 Exit codes: 0 the node can run; 1 a check failed; 2 the settings are invalid.";
 
 pub(crate) fn command() -> Command {
-    let switch = |name, help| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
-    let duration = Arg::new("measure-ms")
-        .long("measure-ms")
-        .value_name("MS")
+    let duration = value_flag("measure-ms", "MS", "How long to measure the disk")
         .value_parser(clap::value_parser!(u64).range(1..=600_000))
-        .default_value("3000")
-        .help("How long to measure the disk");
+        .default_value("3000");
+    let save =
+        bool_flag("save", "Keep the disk measurements in the data directory, to tune the node");
+    let strict = bool_flag("strict", "Exit with 1 on warnings too");
     Command::new("check")
         .about("Check that this machine is fit for a node, and measure its disk")
         .after_help(HELP)
-        .arg(switch("save", "Keep the disk measurements in the data directory, to tune the node"))
-        .arg(switch("strict", "Exit with 1 on warnings too"))
-        .arg(duration)
-        .arg(output_flag())
+        .args([save, strict, duration, output_flag()])
         .args(sources::setting_flags())
 }
 

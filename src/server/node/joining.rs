@@ -58,10 +58,9 @@ pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, 
             check_client_address(&config.settings.node, &joining.node)?;
             let may_change_address = kept.is_some();
             let memory_max = config.settings.node.memory_bytes;
-            let cluster = cluster.unwrap_or_default();
             JoinAttempt {
                 config: joining,
-                cluster_id: cluster,
+                cluster_id: cluster.unwrap_or_default(),
                 memory_max,
                 may_change_address,
                 is_added: false,
@@ -88,13 +87,11 @@ fn check_client_address(config: &NodeConfig, me: &NodeInfo) -> Result<(), Failur
     let resolve = |name: &String| name.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
     let (clients, peers) = (resolve(client), resolve(peer));
     let call = |address: &SocketAddr| TcpStream::connect_timeout(address, PROBE_TIMEOUT);
+    let is_client_host = |it: &SocketAddr| clients.iter().any(|other| other.ip() == it.ip());
+    let is_refused = |it| call(it).is_err_and(|why| why.kind() == ErrorKind::ConnectionRefused);
     let is_wrong = listeners.iter().all(Result::is_ok)
-        && peers
-            .iter()
-            .any(|it| clients.iter().any(|other| other.ip() == it.ip()) && call(it).is_ok())
-        && clients
-            .iter()
-            .all(|it| call(it).is_err_and(|why| why.kind() == ErrorKind::ConnectionRefused));
+        && peers.iter().any(|it| is_client_host(it) && call(it).is_ok())
+        && clients.iter().all(is_refused);
     if is_wrong {
         return Err(Failure::general(format!(
             "nothing answers at the client address {client} while this node listens on {}: \
@@ -206,7 +203,7 @@ impl JoinAttempt<'_> {
         if !self.is_added {
             self.check_no_conflict(&told.map)?;
         }
-        if told.map.node(me.id).is_some_and(|listed| has_same_addresses(listed, me)) {
+        if is_in_shard_map(&told.map, me) {
             return Ok(Ok(told));
         }
         if self.is_added {
@@ -229,10 +226,9 @@ impl JoinAttempt<'_> {
         let NodeInfo { id, client_address, peer_address } = self.config.node.clone();
         let zone = self.config.zone.clone();
         let status = status::fetch(&self.config.seed_address, false)?;
-        let memory = status
-            .version()
-            .is_none_or(|it| it.rules().takes_memory_of_new_nodes())
-            .then_some(self.memory_max);
+        let accepts_memory =
+            status.version().is_none_or(|it| it.rules().takes_memory_of_new_nodes());
+        let memory = accepts_memory.then_some(self.memory_max);
         let operation =
             PlacementOperation::AddNode { node: id, client_address, peer_address, zone, memory };
         let body = serde_json::to_string(&operation).expect("an operation is plain data");

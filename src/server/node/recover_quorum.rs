@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
+use sunstar_cli::bool_flag;
 use sunstar_cli::failure::Failure;
 
 use super::logging;
@@ -27,15 +28,13 @@ pub(crate) fn command() -> Command {
              the highest index.",
         )
         .args(sources::setting_flags())
-        .arg(
+        .args([
             Arg::new(GROUP_FLAG)
                 .long(GROUP_FLAG)
                 .value_name("GROUP,…")
                 .value_delimiter(',')
                 .required(true)
                 .help("Group numbers, or `all` for every group with a replica on this node"),
-        )
-        .arg(
             Arg::new(VOTERS_FLAG)
                 .long(VOTERS_FLAG)
                 .value_name("NODE,…")
@@ -43,21 +42,14 @@ pub(crate) fn command() -> Command {
                 .value_parser(clap::value_parser!(NodeId))
                 .required(true)
                 .help("The new voters: surviving nodes, including this one"),
-        )
-        .arg(
             Arg::new(ABANDON_FLAG)
                 .long(ABANDON_FLAG)
                 .value_name("GROUP,…")
                 .value_delimiter(',')
                 .value_parser(clap::value_parser!(GroupId))
                 .help("Groups of which no replica is left on any node; their slots begin empty"),
-        )
-        .arg(
-            Arg::new(CONFIRM_FLAG)
-                .long(CONFIRM_FLAG)
-                .action(ArgAction::SetTrue)
-                .help("Make the change; without this flag it is a dry run"),
-        )
+            bool_flag(CONFIRM_FLAG, "Make the change; without this flag it is a dry run"),
+        ])
 }
 
 const GROUP_FLAG: &str = "group";

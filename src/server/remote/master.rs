@@ -13,7 +13,7 @@ use sunstar_admin::{
 };
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterId, GroupId, Incarnation, NodeId};
-use sunstar_cli::{self as cli, output_flag};
+use sunstar_cli::{self as cli, output_flag, value_flag};
 
 use super::asking::{AdminError, PollTimer, parse_json_response};
 use super::{http, identity, status};
@@ -34,13 +34,10 @@ pub fn admin_command(name: &'static str, about: &'static str) -> Command {
 
 /// Returns the `--admin-addr` flag.
 pub fn admin_addr_flag(help: &'static str) -> Arg {
-    Arg::new("admin-addr")
-        .long("admin-addr")
-        .value_name("HOST:PORT,…")
+    value_flag("admin-addr", "HOST:PORT,…", help)
         .value_delimiter(',')
         .value_parser(cli::address_parser())
         .default_value("127.0.0.1:7402")
-        .help(help)
 }
 
 /// A client of the shard master, which sends each request through any of several nodes.

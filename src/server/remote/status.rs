@@ -52,7 +52,7 @@ pub fn fetch(address: &str, with_hash: bool) -> Result<NodeStatus, AdminError> {
     Ok(NodeStatus { json, is_ready: ready.code == 200, reason })
 }
 
-/// Returns a message that lists each cluster's nodes, or `Deleted` if all nodes are in one cluster.
+/// Returns a message that lists each cluster's nodes, or `None` if all nodes are in one cluster.
 pub fn cluster_mismatch<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
     let mut members = BTreeMap::<&str, Vec<String>>::new();
     for NodeStatus { json, .. } in nodes {
@@ -162,10 +162,8 @@ mod tests {
     #[test]
     fn status_totals_are_summed() {
         let status = sample_status(true);
-        assert_eq!(
-            (status.leader_count(), status.sum_counter("commands"), status.groups().count()),
-            (1, 7, 2)
-        );
+        assert_eq!((status.leader_count(), status.groups().count()), (1, 2));
+        assert_eq!(status.sum_counter("commands"), 7);
         assert!(status.knows_all_leaders());
         assert!(!sample_status(false).knows_all_leaders());
         assert!(!NodeStatus { json: Value::Null, ..sample_status(true) }.knows_all_leaders());

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use rustls::CertificateError::NotValidForNameContext;
+use rustls::Error;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{CertificateError, Error};
 use sunstar_test_authority::{VERDICTS, chain};
 
 use super::forms::{LOCAL, assert_refused, handshake, localhost};
@@ -24,9 +25,9 @@ fn load_certificates(names: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(chain(names).as_bytes()).map(Result::unwrap).collect()
 }
 
-fn trust(listed: &str, party: Mode) -> Arc<Verifier> {
+fn trust(listed: &str, mode: Mode) -> Arc<Verifier> {
     let listed = load_certificates(listed).into_iter().map(|it| TrustedCert::new(it).unwrap());
-    Verifier::new(Authorities::new(listed.collect()).into(), party)
+    Verifier::new(Authorities::new(listed.collect()).into(), mode)
 }
 
 /// Verifies the chain `sent` first as a server's, then as a client's.
@@ -62,14 +63,10 @@ fn chains_are_judged_as_openssl_judges_them() {
             panic!("{line}")
         };
         // Ignore a host name mismatch, which is checked last, because OpenSSL's verdicts were made without a host.
-        let accepted = verify(&trust(listed, Mode::Standard), sent, VERIFY_TIME).map(|it| {
-            matches!(
-                it,
-                Ok(())
-                    | Err(Error::InvalidCertificate(
-                        CertificateError::NotValidForNameContext { .. }
-                    ))
-            )
+        let results = verify(&trust(listed, Mode::Standard), sent, VERIFY_TIME);
+        let accepted = results.map(|it| match it {
+            Err(Error::InvalidCertificate(NotValidForNameContext { .. })) => true,
+            verified => verified.is_ok(),
         });
         accepted
             != ["server", "client"].map(|it| verdict.contains(it) && !verdict.contains("stricter"))
@@ -80,17 +77,14 @@ fn chains_are_judged_as_openssl_judges_them() {
 
 #[test]
 fn an_authority_expires_after_it_was_loaded() {
-    for party in
-        [Mode::Standard, Mode::Pinned, Mode::SystemRoots, Mode::PeerNode, Mode::LenientNode]
+    for mode in [Mode::Standard, Mode::Pinned, Mode::SystemRoots, Mode::PeerNode, Mode::LenientNode]
     {
         for listed in ["root-brief", "root-brief middle", "middle-brief"] {
-            let trust = trust(listed, party);
+            let trust = trust(listed, mode);
             assert_eq!(verify(&trust, "leaf middle", EARLY_EXPIRY), [Ok(()), Ok(())]);
             for late in verify(&trust, "leaf middle", EARLY_EXPIRY + 1) {
-                assert_refused(
-                    late.map_err(|it| error::handshake_error(&it)),
-                    &["expired at 2079-12-17"],
-                );
+                let late = late.map_err(|it| error::handshake_error(&it));
+                assert_refused(late, &["expired at 2079-12-17"]);
             }
         }
     }
@@ -135,9 +129,8 @@ fn nodes_with_server_only_certificates_accept_each_other() {
         ("leaf-netscape-server", "root middle"),
     ] {
         let both = load_node(own, ca, None).unwrap();
-        assert!(
-            both.nonstandard_cert && both.diagnostics().notes[0].cause.contains("lenient_peers")
-        );
+        assert!(both.nonstandard_cert);
+        assert!(both.diagnostics().notes[0].cause.contains("lenient_peers"));
         handshake(&both.connector, LOCAL, both.accept_node()).unwrap();
         assert_refused(load_node(own, ca, Some("self")), &["tls.peer_cert_file"]);
     }
@@ -181,9 +174,8 @@ fn corrupt_root_neither_panics_nor_bypasses_intermediate_limits() {
             let Ok(root) = TrustedCert::new(changed.into()) else { continue };
             let all = Authorities::new(vec![root, middle.clone()]);
             CertDiagnostics::default().add(Path::new("ca.crt"), &all, 2, &[]);
-            assert!(
-                verify(&Verifier::new(all.into(), Mode::Standard), "leaf", VERIFY_TIME)[1].is_err()
-            );
+            let verifier = Verifier::new(all.into(), Mode::Standard);
+            assert!(verify(&verifier, "leaf", VERIFY_TIME)[1].is_err());
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Tests which forms of OpenSSL-generated certificates are accepted by clients and by nodes.
 
-use std::path::PathBuf;
-
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::UnixTime;
 use rustls::server::danger::ClientCertVerifier;
@@ -19,12 +17,8 @@ fn files(name: &str) -> NodeFiles {
 }
 
 pub(super) fn localhost() -> CertRequirements {
-    let addresses = vec![LOCAL.to_owned()];
-    CertRequirements {
-        node_addresses: addresses.clone(),
-        client_addresses: addresses,
-        ..CertRequirements::default()
-    }
+    let (node_addresses, client_addresses) = (vec![LOCAL.to_owned()], vec![LOCAL.to_owned()]);
+    CertRequirements { node_addresses, client_addresses, ..CertRequirements::default() }
 }
 
 fn single_node() -> CertRequirements {
@@ -47,6 +41,18 @@ pub(super) fn handshake(
     Ok(server)
 }
 
+fn load_form(name: &str) -> Result<NodeTls, TlsError> {
+    NodeTls::load(&files(name), &localhost())
+}
+
+fn connect_client(trusted: &str, address: &str, node: &NodeTls) -> Result<Tunnel, String> {
+    handshake(&client_trusting(trusted, None), address, node.accept_client())
+}
+
+fn connect_peer(from: &NodeTls, to: &NodeTls) -> Result<Tunnel, String> {
+    handshake(&from.connector, LOCAL, to.accept_node())
+}
+
 #[track_caller]
 pub(super) fn assert_refused<T: std::fmt::Debug>(result: Result<T, impl ToString>, words: &[&str]) {
     let said = result.unwrap_err().to_string();
@@ -56,20 +62,17 @@ pub(super) fn assert_refused<T: std::fmt::Debug>(result: Result<T, impl ToString
 #[test]
 fn every_certificate_form_works_for_clients_and_nodes() {
     for name in SERVED_FORMS {
-        let node = NodeTls::load(&files(name), &localhost()).expect(name);
+        let node = load_form(name).expect(name);
         assert!(node.warning.is_none() && node.expires_at / 31_556_952 == 2099 - 1970, "{name}");
-        handshake(&client_trusting(name, None), LOCAL, node.accept_client()).expect(name);
+        connect_client(name, LOCAL, &node).expect(name);
         handshake(&node.connector, LOCAL, node.accept_client()).expect(name);
-        let tunnel = handshake(&node.connector, LOCAL, node.accept_node()).expect(name);
+        let tunnel = connect_peer(&node, &node).expect(name);
         assert!(tunnel.check_name(LOCAL).is_ok() && tunnel.check_name("127.0.0.2:1").is_err());
         for caller in [&client_trusting(name, None), &node.connector] {
-            assert_refused(
-                handshake(caller, "127.0.0.2:1", node.accept_client()),
-                &["=IP:127.0.0.2"],
-            );
+            let result = handshake(caller, "127.0.0.2:1", node.accept_client());
+            assert_refused(result, &["=IP:127.0.0.2"]);
         }
-        let stranger = client_trusting("self-signed-nameless", None);
-        assert_refused(handshake(&stranger, LOCAL, node.accept_client()), &["no authority"]);
+        assert_refused(connect_client("self-signed-nameless", LOCAL, &node), &["no authority"]);
     }
 }
 
@@ -87,7 +90,7 @@ fn every_certificate_form_works_with_tls_12_and_p521() {
             .dangerous()
             .with_custom_certificate_verifier(trust)
             .with_client_cert_resolver(Arc::new(own));
-        let mut server = NodeTls::load(&files(name), &localhost()).unwrap().accept_node();
+        let mut server = load_form(name).unwrap().accept_node();
         let mut client = ClientTls::from(config).connect(LOCAL).unwrap();
         for content in [&b""[..], b"", b"x"] {
             assert_eq!(send(&mut client, &mut server, content).expect(name), content);
@@ -113,7 +116,7 @@ fn rejection_suggests_an_openssl_command() {
         ("constrained-authority", "nameConstraints"),
         ("signed-against-usage", "keyCertSign"),
     ] {
-        assert_refused(NodeTls::load(&files(name), &localhost()), &[cause, "`openssl req -x509"]);
+        assert_refused(load_form(name), &[cause, "`openssl req -x509"]);
     }
 }
 
@@ -121,7 +124,7 @@ fn rejection_suggests_an_openssl_command() {
 fn trusted_non_ca_cannot_sign_certificates() {
     for name in ["signed-by-leaf", "signed-by-unmarked", "signed-by-version-1"] {
         assert_eq!(accepted_roles(&form(name).1, name), [false; 2], "{name}");
-        assert_refused(NodeTls::load(&files(name), &localhost()), &["no authority", "CA:TRUE"]);
+        assert_refused(load_form(name), &["no authority", "CA:TRUE"]);
     }
     for name in ["self-signed-leaf", "version-1-authority"] {
         assert_eq!(accepted_roles(&form(name).1, name), [true; 2], "{name}");
@@ -159,12 +162,9 @@ fn missing_host_name_is_only_a_warning_on_a_single_node() {
 
 #[test]
 fn a_common_name_in_utf_16_is_not_read_as_ascii() {
-    let (node, host) = (files("common-name-utf-16"), "db.example.com:1");
-    let server = NodeTls::load(&node, &CertRequirements::default()).unwrap().accept_client();
-    assert_refused(
-        handshake(&client_trusting("common-name-utf-16", None), host, server),
-        &["not valid for"],
-    );
+    let name = "common-name-utf-16";
+    let node = NodeTls::load(&files(name), &CertRequirements::default()).unwrap();
+    assert_refused(connect_client(name, "db.example.com:1", &node), &["not valid for"]);
 }
 
 #[test]
@@ -207,35 +207,25 @@ fn common_name_follows_the_usual_host_matching_rules() {
         ("within-constraints", "DB.example.com:1", "example.com:1"),
     ] {
         let node = NodeTls::load(&files(name), &CertRequirements::default()).unwrap();
-        handshake(&client_trusting(name, None), good, node.accept_client()).unwrap();
-        assert_refused(
-            handshake(&client_trusting(name, None), bad, node.accept_client()),
-            &["not valid for"],
-        );
+        connect_client(name, good, &node).unwrap();
+        assert_refused(connect_client(name, bad, &node), &["not valid for"]);
     }
 }
 
 #[test]
 fn nonstandard_peers_are_accepted_only_if_lenient() {
-    let strict = NodeTls::load(&files("usual"), &localhost()).unwrap();
-    let lenient =
-        NodeTls::load(&files("usual"), &CertRequirements { is_lenient: true, ..localhost() })
-            .unwrap();
+    let strict = load_form("usual").unwrap();
+    let requirements = CertRequirements { is_lenient: true, ..localhost() };
+    let lenient = NodeTls::load(&files("usual"), &requirements).unwrap();
     for name in ["servers-only", "public-p384-sha512", "version-1", "common-name"] {
-        let other = NodeTls::load(&files(name), &localhost()).unwrap();
+        let other = load_form(name).unwrap();
         assert!(other.nonstandard_cert && !strict.nonstandard_cert && !lenient.nonstandard_cert);
-        assert_refused(
-            handshake(&other.connector, LOCAL, strict.accept_node()),
-            &["tls.lenient_peers"],
-        );
-        handshake(&other.connector, LOCAL, lenient.accept_node()).unwrap();
-        handshake(&lenient.connector, LOCAL, other.accept_node()).unwrap();
+        assert_refused(connect_peer(&other, &strict), &["tls.lenient_peers"]);
+        connect_peer(&other, &lenient).unwrap();
+        connect_peer(&lenient, &other).unwrap();
     }
-    let nameless = NodeTls::load(&files("common-name"), &localhost()).unwrap();
-    assert_refused(
-        handshake(&strict.connector, LOCAL, nameless.accept_node()),
-        &["subjectAltName"],
-    );
+    let nameless = load_form("common-name").unwrap();
+    assert_refused(connect_peer(&strict, &nameless), &["subjectAltName"]);
     let foreign = client_trusting("usual", Some("self-signed"));
     assert_refused(handshake(&foreign, LOCAL, lenient.accept_node()), &["no authority"]);
 }
@@ -269,9 +259,9 @@ fn clients_and_nodes_are_shown_different_certificates() {
     };
     let node = NodeTls::load(&with_public(form("servers-only").0), &localhost()).unwrap();
     assert!(!node.nonstandard_cert && node.expires_at == 4_039_372_800);
-    handshake(&client_trusting("servers-only", None), LOCAL, node.accept_client()).unwrap();
+    connect_client("servers-only", LOCAL, &node).unwrap();
     handshake(&node.connector, LOCAL, node.accept_client()).unwrap();
-    handshake(&node.connector, LOCAL, node.accept_node()).unwrap();
+    connect_peer(&node, &node).unwrap();
     let public = form("servers-only").0;
     let posing = ClientTls::from_files(&ca.file, Some((&public, &public))).unwrap();
     assert_refused(handshake(&posing, LOCAL, node.accept_node()), &["no authority"]);
@@ -286,10 +276,9 @@ fn clients_and_nodes_are_shown_different_certificates() {
 fn server_certificate_in_the_ca_file_is_pinned() {
     let nameless = NodeTls::load(&files("self-signed-nameless"), &single_node()).unwrap();
     assert!(nameless.warning.is_some());
-    handshake(&client_trusting("self-signed-nameless", None), LOCAL, nameless.accept_client())
-        .unwrap();
+    connect_client("self-signed-nameless", LOCAL, &nameless).unwrap();
 
-    let node = NodeTls::load(&files("usual"), &localhost()).unwrap();
+    let node = load_form("usual").unwrap();
     let pinning = |file: PathBuf| ClientTls::pinning(&file, None).unwrap();
     let visit = |file| handshake(&pinning(file), "tunnel.example:1", node.accept_client());
     visit(form("usual").0).unwrap();

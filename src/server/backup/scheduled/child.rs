@@ -23,7 +23,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A child process, which is killed when this is dropped.
 pub(super) struct ChildProcess {
-    /// The process handle, which is `Deleted` only during `drop`.
+    /// The process handle, which is `None` only during `drop`.
     process: Option<process::Child>,
     /// A socket whose other end is the child's standard input.
     socket: UnixStream,

@@ -60,11 +60,8 @@ pub(super) fn command_spec(words: &Argv) -> Option<&'static Command> {
 /// Returns a command's keys. For a command unknown to Sunstar, assumes that the first argument is the key.
 pub(super) fn command_keys(words: &Argv) -> Vec<Key<'_>> {
     let Some(command) = command_spec(words).or_else(|| Command::named(&words[0])) else {
-        return words
-            .get(1)
-            .map(|name| Key { name, is_written: true, is_read: true })
-            .into_iter()
-            .collect();
+        let key = words.get(1).map(|name| Key { name, is_written: true, is_read: true });
+        return key.into_iter().collect();
     };
     let runs = command.keys.iter().flat_map(|keys| {
         keys.find(words.len(), |at| &words[at]).map(|at| Key {

@@ -152,10 +152,8 @@ fn read_commands(
             Ok(Some(words)) => take(words)?,
             Ok(None) => return Ok(commands.valid_length),
             Err(error) => {
-                return Err(part.error(format!(
-                    "after byte {}, {error}; {REPAIR_HINT}",
-                    commands.valid_length
-                )));
+                let at = commands.valid_length;
+                return Err(part.error(format!("after byte {at}, {error}; {REPAIR_HINT}")));
             }
         }
     }

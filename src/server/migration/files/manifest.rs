@@ -121,11 +121,8 @@ fn unescape_name(name: &str) -> Option<OsString> {
 
 /// The name and type of each file in a manifest; `None` for a line that is malformed.
 pub fn manifest_parts(manifest: &str) -> Vec<Option<(&str, &str)>> {
-    manifest
-        .lines()
-        .filter(|it| !it.starts_with('#') && !it.trim().is_empty())
-        .map(parse_line)
-        .collect()
+    let lines = manifest.lines().filter(|it| !it.starts_with('#') && !it.trim().is_empty());
+    lines.map(parse_line).collect()
 }
 
 /// Parses a manifest line into file name and type. Names may be quoted, and must not contain `/`.

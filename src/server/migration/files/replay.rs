@@ -95,10 +95,12 @@ impl Replay {
                 self.selected_database = number.cast_unsigned();
             }
             (b"FLUSHALL", _) => {
-                (self.machine, self.database_map) = (ReplayMachine::new(), Default::default())
+                (self.machine, self.database_map) = (ReplayMachine::new(), Default::default());
             }
             (b"FLUSHDB", _) => {
-                ALL_DATABASES.find(self.selected_database).into_iter().for_each(|it| self.flush(it))
+                if let Some(database) = ALL_DATABASES.find(self.selected_database) {
+                    self.flush(database);
+                }
             }
             (b"SWAPDB", [one, other])
                 if let (Ok(one), Ok(other)) = (database_of(one), database_of(other)) =>
@@ -168,14 +170,11 @@ impl Replay {
 
     fn store_key(&mut self, write: &KeyWrite, skipped: &mut SkipLog) -> Result<(), Failure> {
         let KeyWrite { database, expiry_ms, .. } = *write;
-        match write.commands().try_for_each(|call| self.machine.call(database, &call).map(drop)) {
-            Ok(()) => Ok(()),
-            Err(refusal) => {
-                let skip =
-                    Skip { reason: skip_reason(b"RESTORE", refusal), name: write.key.clone() };
-                self.set_placeholder(database, skip, expiry_ms, skipped)
-            }
-        }
+        let stored =
+            write.commands().try_for_each(|call| self.machine.call(database, &call).map(drop));
+        let Err(refusal) = stored else { return Ok(()) };
+        let skip = Skip { reason: skip_reason(b"RESTORE", refusal), name: write.key.clone() };
+        self.set_placeholder(database, skip, expiry_ms, skipped)
     }
 
     fn flush(&mut self, database: u8) {
@@ -205,12 +204,8 @@ impl Replay {
         }
         // The placeholder for a skipped key gets no expiry, because the key may have been emptied and recreated.
         written.into_iter().try_for_each(|name| {
-            self.set_placeholder(
-                database,
-                Skip { reason: reason.clone(), name: name.to_vec() },
-                None,
-                skipped,
-            )
+            let skip = Skip { reason: reason.clone(), name: name.to_vec() };
+            self.set_placeholder(database, skip, None, skipped)
         })
     }
 

@@ -127,11 +127,8 @@ fn unimportable_key_is_reported_under_its_final_name() {
 fn a_large_hash_is_rebuilt_with_its_deadlines() {
     let mut hash = Collection::new(Type::Hash);
     for number in 0..9_000_u64 {
-        hash.push_expiring(
-            number.to_string().as_bytes(),
-            &[7; 30],
-            number % 3 * (NOW_MS.cast_unsigned() + number),
-        );
+        let deadline = number % 3 * (NOW_MS.cast_unsigned() + number);
+        hash.push_expiring(number.to_string().as_bytes(), &[7; 30], deadline);
     }
     let fields = |hash: &Collection| -> BTreeSet<_> {
         hash.elements().map(|it| it.map(<[u8]>::to_vec)).zip(hash.deadlines()).collect()
@@ -143,12 +140,11 @@ fn a_large_hash_is_rebuilt_with_its_deadlines() {
 fn collection_after(calls: impl Iterator<Item = Vec<u8>>) -> Collection {
     let (mut machine, mut found) = (super::machine::ReplayMachine::new(), None);
     calls.for_each(|call| _ = machine.call(0, &call).unwrap());
-    machine
-        .for_each_key(|record| {
-            found = Some(record.value);
-            Ok(())
-        })
-        .unwrap();
+    let keep = |record: Record| {
+        found = Some(record.value);
+        Ok(())
+    };
+    machine.for_each_key(keep).unwrap();
     let Some(Value::Collection(collection)) = found else { panic!("{found:?}") };
     collection
 }

@@ -55,10 +55,8 @@ impl Changes {
         self.command_bytes += command.iter().map(Vec::len).sum::<usize>();
         let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let unfollowable = || {
-            LiveError::source_changed(&format!(
-                "it ran {}, which cannot be followed",
-                words[0].escape_ascii()
-            ))
+            let name = words[0].escape_ascii();
+            LiveError::source_changed(&format!("it ran {name}, which cannot be followed"))
         };
         let number = |text| decimal::read(text).ok_or_else(unfollowable);
         let database = |text| number(text).map(i64::cast_unsigned);
@@ -160,27 +158,21 @@ mod tests {
 
     #[test]
     fn only_the_last_change_of_a_key_is_kept() {
-        let changes =
-            changes_after("SET z 0; FLUSHALL; MSET a 1 b 2; INCR a; DEL b; INCR c; SET c 3 PXAT 9")
-                .unwrap();
+        let stream = "SET z 0; FLUSHALL; MSET a 1 b 2; INCR a; DEL b; INCR c; SET c 3 PXAT 9";
+        let changes = changes_after(stream).unwrap();
         let present = KeyState::Present { value: Value::String(b"3".into()), expiry_ms: Some(9) };
         assert_eq!(changes.flushed_dbs, [0].into());
-        assert_eq!(
-            changes.key_states.into_values().collect::<Vec<_>>(),
-            [None, Some(KeyState::Absent), Some(present)]
-        );
+        let states: Vec<_> = changes.key_states.into_values().collect();
+        assert_eq!(states, [None, Some(KeyState::Absent), Some(present)]);
     }
 
     #[test]
     fn unselected_databases_are_skipped_except_for_move_and_copy() {
-        let changes =
-            changes_after("SELECT 1; SET a 1; DEL b; MOVE c 0; COPY a d db 0; FLUSHDB; SWAPDB 1 2")
-                .unwrap();
+        let stream = "SELECT 1; SET a 1; DEL b; MOVE c 0; COPY a d db 0; FLUSHDB; SWAPDB 1 2";
+        let changes = changes_after(stream).unwrap();
         assert!(changes.flushed_dbs.is_empty());
-        assert_eq!(
-            changes.key_states.into_keys().collect::<Vec<_>>(),
-            [(0, b"c".into()), (0, b"d".into())]
-        );
+        let keys: Vec<_> = changes.key_states.into_keys().collect();
+        assert_eq!(keys, [(0, b"c".into()), (0, b"d".into())]);
         assert_eq!(changes.skipped, [Skip { reason: Reason::OtherDatabase(1), name: b"a".into() }]);
     }
 
@@ -191,10 +183,8 @@ mod tests {
         assert_eq!(changes.flushed_dbs, [1].into());
         let keys = [(0, b"a".into()), (1, b"b".into()), (2, b"a".into())];
         assert_eq!(changes.key_states.into_keys().collect::<Vec<_>>(), keys);
-        assert_eq!(
-            changes.skipped,
-            [Skip { reason: Reason::OtherDatabase(16), name: b"c".into() }]
-        );
+        let reason = Reason::OtherDatabase(16);
+        assert_eq!(changes.skipped, [Skip { reason, name: b"c".into() }]);
     }
 
     #[test]

@@ -47,10 +47,8 @@ impl Fetcher {
             ["STRLEN", "TYPE", "GET", "DUMP", self.expiry_command()].map(|it| [it, DUMMY_KEY]);
         for command in on_key.into_iter().chain(selects.then_some(["SELECT", "0"])) {
             let reply = self.source.try_call(&command)?;
-            if matches!(
-                ErrorCode::from_reply(&reply),
-                Some(ErrorCode::Denied | ErrorCode::UnknownCommand)
-            ) {
+            let code = ErrorCode::from_reply(&reply);
+            if matches!(code, Some(ErrorCode::Denied | ErrorCode::UnknownCommand)) {
                 return Err(LiveError::bad_reply(command[0], &reply));
             }
         }

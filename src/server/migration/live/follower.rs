@@ -201,11 +201,9 @@ impl Follower<'_> {
         if self.uses_scan {
             return self.import_by_scan(&mut switch);
         }
-        let resume = self
-            .source_id
-            .clone()
-            .zip(self.offset)
-            .map(|(replication_id, offset)| StreamPosition { replication_id, offset });
+        let resume = self.source_id.clone().zip(self.offset);
+        let resume =
+            resume.map(|(replication_id, offset)| StreamPosition { replication_id, offset });
         let Some(mut link) = Link::open(&self.shard.primary, resume.as_ref())? else {
             let primary = &self.shard.primary;
             eprintln!("Redis at {primary} refuses PSYNC: using SCAN and keyspace events");
@@ -213,9 +211,8 @@ impl Follower<'_> {
             return self.import_by_scan(&mut switch);
         };
         // Fail after a failover even if the stream could resume: values read from the old primary may be lost.
-        if *self.source_id.get_or_insert_with(|| link.position.replication_id.clone())
-            != link.position.replication_id
-        {
+        let replication_id = &link.position.replication_id;
+        if self.source_id.get_or_insert_with(|| replication_id.clone()) != replication_id {
             return Err(source_replaced_error());
         }
         if link.has_snapshot {
@@ -242,12 +239,12 @@ impl Follower<'_> {
             let sizes = info_field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
             sizes.split(',').next()?.parse::<u64>().ok()
         };
+        let databases = self.job.selection.databases;
         self.status.keys_expected =
-            self.job.selection.databases.all().filter_map(keys_in).fold(0, u64::saturating_add);
+            databases.all().filter_map(keys_in).fold(0, u64::saturating_add);
         if !self.job.may_write.load(Ordering::Relaxed) {
-            fetcher.check_permissions(
-                self.job.selection.databases.all().any(|it| it != 0 && keys_in(it).is_some()),
-            )?;
+            fetcher
+                .check_permissions(databases.all().any(|it| it != 0 && keys_in(it).is_some()))?;
         }
         Ok(switch)
     }
@@ -456,10 +453,8 @@ impl Follower<'_> {
     /// Applies `changes` to the target. On failure they stay pending, and reapplying them is harmless.
     fn apply(&mut self, changes: &mut Changes, fetcher: &mut Fetcher) -> Result<(), LiveError> {
         if !changes.flushed_dbs.is_empty() {
-            eprintln!(
-                "Redis at {} was flushed: deleting its keys from the target",
-                self.shard.primary
-            );
+            let primary = &self.shard.primary;
+            eprintln!("Redis at {primary} was flushed: deleting its keys from the target");
             self.target.clear(&self.shard.slots, changes.flushed_dbs.iter().copied())?;
         }
         let mut unknown = BTreeMap::<_, Vec<_>>::new();

@@ -24,10 +24,8 @@ impl KeyPositions {
             self.0.insert(name.clone(), fixed_positions(&info));
         }
         if let Some(keys) = self.0[name] {
-            return Ok(keys
-                .find(command.len(), |at| &command[at])
-                .map(|at| command[at].clone())
-                .collect());
+            let positions = keys.find(command.len(), |at| &command[at]);
+            return Ok(positions.map(|at| command[at].clone()).collect());
         }
         let mut question = vec![&b"COMMAND"[..], b"GETKEYS"];
         question.extend(command.iter().map(Vec::as_slice));

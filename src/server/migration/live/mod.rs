@@ -68,14 +68,9 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     signal_hook::flag::register(SIGUSR1, Arc::clone(&finish_requested))
         .map_err(Failure::general)?;
     let (may_write, should_stop) = ((options.dry_run || !options.flush).into(), false.into());
-    let job = Arc::new(Job {
-        options: options.clone(),
-        selection,
-        topology,
-        finish_requested,
-        may_write,
-        should_stop,
-    });
+    let options = options.clone();
+    let job =
+        Arc::new(Job { options, selection, topology, finish_requested, may_write, should_stop });
     let (sender, events) = sync_channel(EVENT_QUEUE_CAPACITY);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());
@@ -105,7 +100,7 @@ fn supervise_followers(
                 report.skipped.reset_snapshot(number);
             }
             Event::FunctionLibraries(all) => {
-                registry.set_libraries(number, all, &mut report.skipped)?
+                registry.set_libraries(number, all, &mut report.skipped)?;
             }
             Event::Status(status) => statuses[number] = status,
         }
@@ -142,10 +137,8 @@ fn supervise_followers(
         }
     }
     if slowest_phase(&statuses) < Phase::Finished {
-        return Err(Failure::general(
-            "the source changed during the switch: import again with --flush",
-        )
-        .mark_cleanup_hint());
+        let cause = "the source changed during the switch: import again with --flush";
+        return Err(Failure::general(cause).mark_cleanup_hint());
     }
     registry.report_differences(&mut report.skipped)?;
     report.skipped.check_skips_allowed()?;

@@ -132,11 +132,8 @@ impl EventCoverage {
             let (name, numbers) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
             Some((name.to_owned(), numbers.split(',').next()?.parse().ok()?))
         };
-        Self {
-            event_classes,
-            call_counts: statistics.lines().filter_map(calls).collect(),
-            config_changes: [0; 2],
-        }
+        let call_counts = statistics.lines().filter_map(calls).collect();
+        Self { event_classes, call_counts, config_changes: [0; 2] }
     }
 
     /// Returns whether keyspace events are known to have missed a change since the sample `earlier`.
@@ -167,10 +164,9 @@ impl EventCoverage {
                 && !MAYBE_EVENTLESS_COMMANDS.contains(&command)
                 || EVENT_SAFE_COMMANDS.split(' ').any(|it| it == command)
         };
-        let (name, _) = self
-            .call_counts
-            .iter()
-            .find(|&(name, &count)| count > earlier.call_count(name) && !is_known(name))?;
+        let grown =
+            self.call_counts.iter().filter(|&(name, &count)| count > earlier.call_count(name));
+        let name = grown.map(|(name, _)| name).find(|name| !is_known(name))?;
         Some(format!("has run {}, which may cause no events", name.escape_debug()))
     }
 
@@ -221,10 +217,8 @@ mod tests {
         };
         let earlier = at("info:calls=9,usec=1");
         let after = |more: &str| {
-            EventCoverage::new(
-                None,
-                &format!("cmdstat_VSIM:calls=1\ncmdstat_info:calls=12\ncmdstat_{more}"),
-            )
+            let statistics = format!("cmdstat_VSIM:calls=1\ncmdstat_info:calls=12\ncmdstat_{more}");
+            EventCoverage::new(None, &statistics)
         };
         for harmless in ["set:calls=3", "xgroup|create:calls=1", "VADD:calls=0,rejected_calls=1"] {
             assert_eq!(after(harmless).possible_gap_since(&earlier), None, "{harmless}");

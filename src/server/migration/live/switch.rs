@@ -42,13 +42,8 @@ impl CutoverMonitor {
         role: Role,
     ) -> Result<Self, LiveError> {
         let info = if role == Role::Replica { source.info("replication")? } else { String::new() };
-        Ok(Self {
-            role,
-            primary: connect_to_primary(&info, endpoint),
-            has_lost_primary: false,
-            endpoint: endpoint.clone(),
-            awaited_offset: None,
-        })
+        let (primary, endpoint) = (connect_to_primary(&info, endpoint), endpoint.clone());
+        Ok(Self { role, primary, has_lost_primary: false, endpoint, awaited_offset: None })
     }
 
     /// Returns why the import cannot detect that the source rejects writes, or `None` if it can.

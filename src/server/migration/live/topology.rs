@@ -82,10 +82,8 @@ impl Topology {
 
     pub(super) fn from_cluster_nodes(nodes: &str, seed: &Endpoint) -> Result<Self, LiveError> {
         let shard = |[_, address, ranges]: [&str; 3]| {
-            Some(Shard {
-                primary: parse_endpoint(address, seed)?,
-                slots: parse_slot_ranges(ranges)?,
-            })
+            let primary = parse_endpoint(address, seed)?;
+            Some(Shard { primary, slots: parse_slot_ranges(ranges)? })
         };
         let shards: Vec<_> =
             parse_primaries(nodes).map(shard).collect::<Option<_>>().unwrap_or_default();
