@@ -9,7 +9,7 @@ use super::{Content, Entry, Point};
 
 /// This replica's state of one lane.
 ///
-/// `last_merged.index <= last_index`, and the entries between them are `queue`.
+/// `point.index <= last_index`, and the entries between them are `queue`.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     /// Whether the lane participates in the merge at the current position.

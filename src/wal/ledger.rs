@@ -170,7 +170,7 @@ impl SegmentIndex {
             }
             Record::EntryCopy(entry) if book.is_entry_dropped(entry.index) => return Ok(false),
             Record::EntryCopy(entry) => {
-                self.record_copy(group, batch, entry.index, written.length())
+                self.record_copy(group, batch, entry.index, written.length());
             }
             Record::HardState(state) => book.hard_state = Some(*state),
             Record::RepeatedReset(mark) if book.was_reset_at(*mark) => return Ok(false),

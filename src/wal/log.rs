@@ -483,18 +483,14 @@ impl Log {
         let durable_upto =
             if early { self.window.last_issued() } else { self.window.durable_upto() };
         let number = self.window.issue_batch();
-        let start = self.index.log_start();
-        assert!(durable_upto < number && start <= number, "{start} {durable_upto} {number}");
+        let log_start = self.index.log_start();
+        assert!(
+            durable_upto < number && log_start <= number,
+            "{log_start} {durable_upto} {number}"
+        );
         let head = self.head.as_mut().expect("room was made");
-        let (process_run, prev_crc) = (self.process_run, self.last_crc);
-        let header = BatchHeader {
-            salt: head.salt,
-            number,
-            durable_upto,
-            log_start: start,
-            process_run,
-            prev_crc,
-        };
+        let (salt, process_run, prev_crc) = (head.salt, self.process_run, self.last_crc);
+        let header = BatchHeader { salt, number, durable_upto, log_start, process_run, prev_crc };
         self.last_crc = batch::encode(&mut bytes, &header, records);
         self.logged_durable_upto = durable_upto;
         let write =

@@ -214,11 +214,8 @@ mod tests {
         assert_eq!(pool.replenish(write_position(4, 0)), None);
         assert_eq!(pool.take_spare(), Some(SegmentId(3)));
         assert!(pool.spare_count() == 0);
-        assert_eq!(
-            pool.replenish(write_position(5, SEGMENT_BYTES)),
-            Some(SegmentId(9)),
-            "until it is known to be free"
-        );
+        let wanted = pool.replenish(write_position(5, SEGMENT_BYTES));
+        assert_eq!(wanted, Some(SegmentId(9)), "until it is known to be free");
         pool.recycle(BatchNumber(7));
         assert_eq!(pool.take_spare(), Some(SegmentId(1)));
     }

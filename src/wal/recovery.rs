@@ -304,14 +304,10 @@ impl Recovery {
             return;
         }
         let later = self.headers.values().filter(|later| later.sequence > header.sequence);
-        let later = later.map(|later| (later.first_batch, later.process_run)).collect();
+        let later_segments = later.map(|later| (later.first_batch, later.process_run)).collect();
         strand.check_next(segment, header.salt, bytes, BLOCK);
-        strand.salvage_segment(
-            segment,
-            header,
-            bytes,
-            &SalvageBounds { durable_upto: told.durable_upto, later_segments: later },
-        );
+        let bounds = SalvageBounds { durable_upto: told.durable_upto, later_segments };
+        strand.salvage_segment(segment, header, bytes, &bounds);
     }
 
     /// Replays a segment's leading batches into a known or new checksum chain. Returns the offset at which they end.
@@ -459,10 +455,7 @@ impl Recovery {
         let batch = strand.last_batch.next();
         let head = strand.write_head.expect("a strand lies in a segment");
         // If a segment starts with the missing batch, the damage is in that segment.
-        let next = self
-            .replayed_segments
-            .iter()
-            .rfind(|segment| self.headers[*segment].first_batch == batch);
+        let next = self.replayed_segments.iter().rfind(|id| self.headers[*id].first_batch == batch);
         let (segment, offset) = match next {
             Some(&segment) => (segment, BLOCK as u64),
             None => (head.segment, head.offset),

@@ -358,10 +358,8 @@ mod tests {
             for at in 0..good.len() {
                 let mut bad = good.clone();
                 bad[at] ^= 16;
-                assert!(
-                    read_snapshot(&bad).is_err() && read_in_pieces(&bad, 64).is_err(),
-                    "byte {at}"
-                );
+                assert!(read_snapshot(&bad).is_err(), "byte {at}");
+                assert!(read_in_pieces(&bad, 64).is_err(), "byte {at}");
             }
             assert!(good.len() > plain.len());
         }
@@ -385,13 +383,8 @@ mod tests {
     #[test]
     fn incremental_reading_matches_reading_at_once() {
         let good = encode_snapshot(&[b"one", b"", b"eight by", &[7; 300]]);
-        let mut bad: Vec<Vec<u8>> = (0..good.len())
-            .map(|at| {
-                let mut bad = good.clone();
-                bad[at] ^= 4;
-                bad
-            })
-            .collect();
+        let mut bad = vec![good.clone(); good.len()];
+        bad.iter_mut().enumerate().for_each(|(at, bytes)| bytes[at] ^= 4);
         bad.extend((0..good.len()).step_by(5).map(|length| good[..length].to_vec()));
         bad.push([&good[..], &[0; 8]].concat());
         for bytes in bad.iter().chain([&good]) {

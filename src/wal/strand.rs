@@ -210,13 +210,9 @@ impl BatchChain {
         }
         let number = batch.header.number;
         let entries = Some(batch.entries());
-        self.damage.push(Damage {
-            segment,
-            offset: at,
-            first_batch: number,
-            last_batch: number,
-            entries,
-        });
+        let damage =
+            Damage { segment, offset: at, first_batch: number, last_batch: number, entries };
+        self.damage.push(damage);
         self.record_extent(at, batch)?;
         for descriptor in batch.descriptors() {
             if let Some(index) = descriptor.entry_index() {

@@ -247,11 +247,8 @@ mod tests {
         for position in 0..good.len() {
             let mut bad = good.clone();
             bad[position] ^= 0x10;
-            assert_eq!(
-                Superblock::decode([&bad, &[]]),
-                Err(SuperblockError::Corrupt),
-                "{position}"
-            );
+            let decoded = Superblock::decode([&bad, &[]]);
+            assert_eq!(decoded, Err(SuperblockError::Corrupt), "{position}");
         }
     }
 

@@ -115,19 +115,11 @@ fn all_replicas_merge_what_the_specification_does() {
     for seed in 0..300 {
         // The test harness shows the seed if the test fails.
         println!("seed {seed}");
-        let (EventCounts { elections, snapshots_installed, answered_early }, tally, reads) =
-            run_simulation(seed);
-        let CoverageCounts { duplicates, ties, lanes_added, lanes_removed } = tally;
-        let of_seed = [
-            elections,
-            snapshots_installed,
-            answered_early,
-            duplicates,
-            ties,
-            lanes_added,
-            lanes_removed,
-            reads,
-        ];
+        let (events, coverage, reads) = run_simulation(seed);
+        let of_events =
+            [events.elections, events.snapshots_installed, events.answered_early, reads];
+        let CoverageCounts { duplicates, ties, lanes_added, lanes_removed } = coverage;
+        let of_seed = [of_events, [duplicates, ties, lanes_added, lanes_removed]].concat();
         counts.iter_mut().zip(of_seed).for_each(|(count, more)| *count += more);
     }
     println!("{counts:?}");
@@ -302,34 +294,34 @@ impl World {
         let (lane, has_result) = (self.random_lane(), write_id.1 == 0 || self.random.bool());
         let content = Command { write_id, session }.encode();
         if let Some((leader, position)) = self.append_entry(lane, content) {
-            let awaited = PendingWrite { lane, position, write_id, has_result };
-            self.replicas[leader].pending_writes.push(awaited);
+            let write = PendingWrite { lane, position, write_id, has_result };
+            self.replicas[leader].pending_writes.push(write);
         }
     }
 
     /// Answers the pending write for an entry that the replica has just applied.
     fn answer_applied(&mut self, node: usize, merged: &Merged) {
-        let is_it = |awaited: &mut PendingWrite| {
-            awaited.lane == merged.lane && awaited.position.1 == merged.entry.index
+        let is_it = |write: &mut PendingWrite| {
+            write.lane == merged.lane && write.position.1 == merged.entry.index
         };
         let done: Vec<_> = self.replicas[node].pending_writes.extract_if(.., is_it).collect();
-        for awaited in done.iter().filter(|awaited| awaited.position.0 == merged.entry.term) {
-            self.record_answer(awaited.write_id, merged.index);
+        for write in done.iter().filter(|write| write.position.0 == merged.entry.term) {
+            self.record_answer(write.write_id, merged.index);
         }
     }
 
     /// Answers the writes without a result as soon as their position in the order is final.
     fn answer_before_apply(&mut self, node: usize) {
-        let Replica { merge, pending_writes: awaited, machine, .. } = &mut self.replicas[node];
+        let Replica { merge, pending_writes, machine, .. } = &mut self.replicas[node];
         let lanes = &self.lanes;
-        let is_fixed = |awaited: &mut PendingWrite| {
-            let PendingWrite { lane, position, has_result, .. } = *awaited;
+        let is_fixed = |write: &mut PendingWrite| {
+            let PendingWrite { lane, position, has_result, .. } = *write;
             let fixed = position.1 <= merge.fixed_index(lane);
             !has_result && fixed && lanes[&lane].has_committed(node, position)
         };
-        let fixed: Vec<_> = awaited.extract_if(.., is_fixed).collect();
-        let early = |awaited: &&PendingWrite| {
-            !machine.applied_order.contains(&(awaited.lane, awaited.position.1))
+        let fixed: Vec<_> = pending_writes.extract_if(.., is_fixed).collect();
+        let early = |write: &&PendingWrite| {
+            !machine.applied_order.contains(&(write.lane, write.position.1))
         };
         self.faults.answered_early += fixed.iter().filter(early).count();
         for PendingWrite { write_id, .. } in fixed {
@@ -446,9 +438,8 @@ impl World {
             let Some(answered) = answered else { continue };
             let place = places.get(write).copied();
             let place = place.unwrap_or_else(|| panic!("{write:?} was answered and is lost"));
-            for (later, (begun, _)) in
-                self.history.iter().filter(|(_, (begun, _))| begun > answered)
-            {
+            let later_writes = self.history.iter().filter(|(_, (begun, _))| begun > answered);
+            for (later, (begun, _)) in later_writes {
                 let before = places.get(later).is_some_and(|&later| later < place);
                 assert!(
                     !before,

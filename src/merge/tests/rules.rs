@@ -75,11 +75,8 @@ fn the_order_is_that_of_timestamps_and_then_of_lanes() {
             let (lane, timestamps) = lanes[at];
             if let Some(&timestamp) = timestamps.get(next[at]) {
                 next[at] += 1;
-                merge.committed(
-                    WallTime(random.u64(0..99)),
-                    lane,
-                    command_entry(next[at] as u64, timestamp),
-                );
+                let now = WallTime(random.u64(0..99));
+                merge.committed(now, lane, command_entry(next[at] as u64, timestamp));
             }
             if random.bool() {
                 merged.extend(drain_merged(&mut merge));
@@ -163,10 +160,8 @@ fn a_stalled_lane_blocks_the_merge_and_then_admission() {
     assert_eq!(merge.admit(A, 100), Ok(()));
     let refused = merge.admit(A, 200).expect_err("too much");
     assert_eq!(refused, Refusal::Stalled { lane: B, bytes: 264 });
-    assert_eq!(
-        refused.to_string(),
-        "264 bytes of commands wait for lane g2, which has fallen silent"
-    );
+    let text = refused.to_string();
+    assert_eq!(text, "264 bytes of commands wait for lane g2, which has fallen silent");
     merge.heard(NOW, B, WallTime(900));
     let view = LaneView {
         lane: B,
@@ -191,10 +186,8 @@ fn a_cut_is_consistent_across_lanes() {
     merge.committed(NOW, B, empty_entry(1, 105));
     assert_eq!(drain_merged(&mut merge), [(A, 100), (B, 105)]);
     let cut = merge.cut();
-    assert_eq!(
-        (cut.index, cut.lanes[&A].index, cut.lanes[&B].index),
-        (Index(2), Index(1), Index(1))
-    );
+    assert_eq!(cut.index, Index(2));
+    assert_eq!((cut.lanes[&A].index, cut.lanes[&B].index), (Index(1), Index(1)));
     assert_eq!((&cut.lanes[&A].configuration, cut.lanes[&A].timestamp), (&members, WallTime(100)));
     // A replica that restarts from a snapshot's merge position merges later entries and skips earlier ones.
     let mut restarted = Merge::new(CONFIG, cut.clone());

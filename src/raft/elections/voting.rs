@@ -80,11 +80,8 @@ impl Raft {
     fn become_pre_candidate(&mut self, now: Time, output: &mut Output) {
         self.leave_role(now, output);
         let own = self.config.node;
-        let candidacy = Candidacy {
-            votes: vec![(own, true)],
-            election_at: now + self.random_election_timeout(),
-            is_transfer: false,
-        };
+        let election_at = now + self.random_election_timeout();
+        let candidacy = Candidacy { votes: vec![(own, true)], election_at, is_transfer: false };
         self.role = Role::PreCandidate(candidacy);
         if quorum::tally_votes(self.membership.current(), &[(own, true)]) == Tally::Won {
             self.become_candidate(now, false, output);

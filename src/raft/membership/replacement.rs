@@ -169,13 +169,11 @@ mod tests {
         let three = Configuration::new([1, 2, 3].map(NodeId));
         assert!(three.counts(n2, Incarnation(5), true) && !three.counts(n2, Incarnation(7), false));
         let staged = three.with_replacement(n2, Incarnation(7));
-        assert!(
-            staged.counts(n2, Incarnation(7), false) && !staged.counts(n2, Incarnation(5), true)
-        );
+        assert!(staged.counts(n2, Incarnation(7), false));
+        assert!(!staged.counts(n2, Incarnation(5), true));
         let joint = Configuration { outgoing: three.voters.clone(), ..staged };
-        assert!(
-            !joint.counts(n2, Incarnation(7), false) && !joint.counts(n2, Incarnation(5), true)
-        );
+        assert!(!joint.counts(n2, Incarnation(7), false));
+        assert!(!joint.counts(n2, Incarnation(5), true));
         assert!(joint.counts(NodeId(3), Incarnation(1), true));
     }
 
@@ -195,11 +193,8 @@ mod tests {
         let error = Err(ConfigurationError::OtherIncarnation(NodeId(2)));
         assert_eq!(three.check_incarnations_kept(&known(7)), error);
         assert_eq!(known(7).check_incarnations_kept(&known(8)), error);
-        assert_eq!(
-            known(7).check_incarnations_kept(&three),
-            error,
-            "nor does it forget which it is"
-        );
+        let checked = known(7).check_incarnations_kept(&three);
+        assert_eq!(checked, error, "nor does it forget which it is");
         assert_eq!(known(7).check_incarnations_kept(&known(7)), Ok(()));
         let other = Configuration::new([1, 3].map(NodeId));
         assert_eq!(other.check_incarnations_kept(&known(7)), Ok(()), "it comes as that");

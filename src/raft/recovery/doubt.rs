@@ -192,12 +192,8 @@ impl Raft {
             let (initial_voters, blank_disk_voters) =
                 (take(&mut state.initial_voters), take(&mut state.blank_disk_voters));
             let anew = Recovery::new(now, state.possible_loss, identity.recovery_query_id());
-            *state = Recovery {
-                is_loss_unreported: state.is_loss_unreported,
-                initial_voters,
-                blank_disk_voters,
-                ..anew
-            };
+            let is_loss_unreported = state.is_loss_unreported;
+            *state = Recovery { is_loss_unreported, initial_voters, blank_disk_voters, ..anew };
         }
     }
 

@@ -26,12 +26,8 @@ impl Raft {
         let committed = self.log.commit_index();
         if previous_index < committed {
             if self.config.has_bug(Bug::RefusesBelowCommit) {
-                return self.reject_append(
-                    from,
-                    previous_index.max(self.log.base_index()),
-                    previous_term,
-                    output,
-                );
+                let rejected_index = previous_index.max(self.log.base_index());
+                return self.reject_append(from, rejected_index, previous_term, output);
             }
             // Committed entries always match the leader's. Their terms may be compacted here, and a rejection would
             // make the leader retry for ever (scylla#9552).

@@ -102,11 +102,8 @@ impl Raft {
             self.init_request_ids(now);
             let request =
                 self.forwarding.add_pending(leader, Waiter { checksum, ..waiter }, deadline);
-            return self.send_leader_request(
-                leader,
-                MessageBody::Propose { request, kind, payload },
-                output,
-            );
+            let body = MessageBody::Propose { request, kind, payload };
+            return self.send_leader_request(leader, body, output);
         }
         self.look_for_leader(now, output);
         match self.propose_entry(now, wall, entry, output) {

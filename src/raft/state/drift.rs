@@ -83,10 +83,8 @@ mod tests {
     fn check_second_sample(heard: u64, begun: Option<u64>, clock: u64) -> bool {
         let mut drift = DriftCheck::default();
         let baseline = ClockSample { received_at: at_millis(1_000), voter_time: at_millis(5_000) };
-        assert!(
-            !drift.compare(baseline, Some(at_millis(999)), LEASE, ELECTION_TIMEOUT),
-            "there is nothing to compare"
-        );
+        let passed = drift.compare(baseline, Some(at_millis(999)), LEASE, ELECTION_TIMEOUT);
+        assert!(!passed, "there is nothing to compare");
         let sample = ClockSample { received_at: at_millis(heard), voter_time: at_millis(clock) };
         drift.compare(sample, begun.map(at_millis), LEASE, ELECTION_TIMEOUT)
     }
@@ -101,18 +99,14 @@ mod tests {
 
     #[test]
     fn inconclusive_samples_fail_the_drift_check() {
-        assert!(
-            !check_second_sample(1_900, Some(1_400), 5_900),
-            "it may have left at any time since 1400 ms"
-        );
+        let passed = check_second_sample(1_900, Some(1_400), 5_900);
+        assert!(!passed, "it may have left at any time since 1400 ms");
         assert!(!check_second_sample(1_900, None, 5_900), "a round of which nothing is known");
         assert!(!check_second_sample(1_099, Some(1_099), 5_099), "too short");
         assert!(!check_second_sample(3_001, Some(3_001), 7_001), "too long");
         assert!(!check_second_sample(1_900, Some(1_900), 4_999), "it began anew");
-        assert!(
-            !check_second_sample(1_900, Some(900), 5_000),
-            "the round began before the first answer"
-        );
+        let passed = check_second_sample(1_900, Some(900), 5_000);
+        assert!(!passed, "the round began before the first answer");
         assert!(!check_second_sample(1_900, Some(1_900), u64::MAX / 1_000), "no clock shows that");
     }
 

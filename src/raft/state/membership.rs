@@ -116,10 +116,8 @@ mod tests {
         let voters = [3, 4, 5, 7, 8, 9].map(|index| membership.at_index(Index(index)).voters[0].0);
         assert_eq!(voters, [1, 1, 2, 2, 3, 3]);
         membership.truncate_from(Index(8));
-        assert_eq!(
-            (membership.current_index(), membership.previous()),
-            (Index(5), Some(&single_voter(1)))
-        );
+        assert_eq!(membership.current_index(), Index(5));
+        assert_eq!(membership.previous(), Some(&single_voter(1)));
         membership.truncate_from(Index(1));
         assert_eq!(membership.current(), &single_voter(1), "what the snapshot says stays");
     }

@@ -116,11 +116,8 @@ mod tests {
 
     /// A naive reference implementation: returns the greatest value that more than half of the voters have reached.
     fn naive_quorum_value(voters: &[NodeId], value: &dyn Fn(NodeId) -> u64) -> Option<u64> {
-        voters
-            .iter()
-            .map(|&voter| value(voter))
-            .filter(|&bar| voters.iter().filter(|&&v| value(v) >= bar).count() * 2 > voters.len())
-            .max()
+        let values = || voters.iter().map(|&voter| value(voter));
+        values().filter(|&bar| values().filter(|&it| it >= bar).count() * 2 > voters.len()).max()
     }
 
     #[test]

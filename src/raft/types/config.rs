@@ -194,12 +194,8 @@ mod tests {
     #[test]
     fn members_are_the_union_each_once() {
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        let joint = Configuration {
-            voters: nodes(&[2, 3, 5]),
-            outgoing: nodes(&[1, 2, 3]),
-            learners: nodes(&[1, 9]),
-            ..Configuration::default()
-        };
+        let (voters, outgoing, learners) = (nodes(&[2, 3, 5]), nodes(&[1, 2, 3]), nodes(&[1, 9]));
+        let joint = Configuration { voters, outgoing, learners, ..Configuration::default() };
         assert_eq!(joint.members().collect::<Vec<_>>(), nodes(&[1, 2, 3, 5, 9]));
         assert_eq!(joint.other_members(NodeId(3)).collect::<Vec<_>>(), nodes(&[1, 2, 5, 9]));
         assert_eq!(joint.other_voters(NodeId(9)).collect::<Vec<_>>(), nodes(&[1, 2, 3, 5]));

@@ -177,12 +177,8 @@ mod tests {
     }
 
     fn configuration(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> Configuration {
-        Configuration {
-            voters: node_ids(voters),
-            outgoing: node_ids(outgoing),
-            learners: node_ids(learners),
-            ..Configuration::default()
-        }
+        let [voters, outgoing, learners] = [voters, outgoing, learners].map(node_ids);
+        Configuration { voters, outgoing, learners, ..Configuration::default() }
     }
 
     fn with_incarnations(mut configuration: Configuration, ids: &[(u64, u64)]) -> Configuration {
@@ -209,14 +205,12 @@ mod tests {
 
     #[test]
     fn configurations_round_trip() {
+        let joint = configuration(&[2, 3], &[1, 2], &[1, 7]);
         for configuration in [
             configuration(&[1], &[], &[]),
-            configuration(&[2, 3], &[1, 2], &[1, 7]),
+            joint.clone(),
             staged_config(&[1, 2, 3], &[1, 4, 9], &[2, 3, 4]),
-            with_incarnations(
-                configuration(&[2, 3], &[1, 2], &[1, 7]),
-                &[(1, 5), (3, u64::MAX), (7, 6)],
-            ),
+            with_incarnations(joint, &[(1, 5), (3, u64::MAX), (7, 6)]),
             Configuration { outgoing: node_ids(&[1, 2]), ..staged_config(&[1], &[2], &[1, 2]) },
         ] {
             assert_eq!(Configuration::decode(&configuration.encode()), Ok(configuration));

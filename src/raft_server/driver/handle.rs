@@ -304,7 +304,7 @@ impl<M: Replicated> Handle<M> {
     ) -> Pending<T> {
         let (group, number) = (self.group, self.generation);
         self.host.call_sender.run_on_host(move |host, done| {
-            errand(host.and_then(|it| it.find_server(group, number)), done)
+            errand(host.and_then(|it| it.find_server(group, number)), done);
         })
     }
 }

@@ -56,7 +56,7 @@ impl Host {
     /// If the group runs here, or the storage fails.
     pub fn delete(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
         start_call(|done| {
-            self.mailbox().push(Request::Delete { group, keeps_tombstone: true, done })
+            self.mailbox().push(Request::Delete { group, keeps_tombstone: true, done });
         })
     }
 
@@ -67,7 +67,7 @@ impl Host {
     /// As for [`delete`](Self::delete).
     pub fn forget(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
         start_call(|done| {
-            self.mailbox().push(Request::Delete { group, keeps_tombstone: false, done })
+            self.mailbox().push(Request::Delete { group, keeps_tombstone: false, done });
         })
     }
 

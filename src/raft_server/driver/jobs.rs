@@ -86,12 +86,8 @@ impl<S: Storage> JobWorker<'_, S> {
             return Ok(Some((StoredSnapshot { header, bytes }, logs)));
         }
         for log in header.charter.log_ids(group) {
-            logs.push(
-                storage
-                    .read_log(log)
-                    .await?
-                    .ok_or_else(|| damage_error("log", log, "it is missing"))?,
-            );
+            let stored_log = storage.read_log(log).await?;
+            logs.push(stored_log.ok_or_else(|| damage_error("log", log, "it is missing"))?);
         }
         if let Some((machine, id)) = machine
             && needs_restore(&header, machine.stored())?

@@ -67,11 +67,8 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
             }
             return Ok(());
         }
-        assert_eq!(
-            position.index,
-            self.applied.replace(position.index) + 1,
-            "a command is left out"
-        );
+        let previous = self.applied.replace(position.index);
+        assert_eq!(position.index, previous + 1, "a command is left out");
         self.is_dirty.set(true);
         let mut output =
             self.state.borrow_mut().0.apply(command, position).map(Some).map_err(fatal_error);

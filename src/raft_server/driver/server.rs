@@ -152,11 +152,8 @@ impl<M: Replicated> Server<M> {
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
         start_call(|done| {
-            self.call(Call::Reconfigure(
-                Change::SetMembers(members).into(),
-                Some(Box::new(expected)),
-                done,
-            ));
+            let change = Change::SetMembers(members).into();
+            self.call(Call::Reconfigure(change, Some(Box::new(expected)), done));
         })
     }
 

@@ -81,10 +81,8 @@ impl Host {
     ) -> Server<M> {
         let number = self.0.servers.borrow().get(&group).map_or(0, |last| last.number + 1);
         let server = make(number);
-        self.0
-            .servers
-            .borrow_mut()
-            .insert(group, ServerEntry { number, server: Ok(Box::new(server.clone())) });
+        let entry = ServerEntry { number, server: Ok(Box::new(server.clone())) };
+        self.0.servers.borrow_mut().insert(group, entry);
         let host = self.clone();
         // Unregister the server when it stops, so that its state is freed even if handles to it remain.
         server.on_stop(Box::new(move |result| {

@@ -49,7 +49,7 @@ impl IoBackend {
             match make_glommio() {
                 Ok(executor) => {
                     let _watchdog = Watchdog::for_executor(executor.id(), |work| {
-                        drop(executor.spawn(work).detach())
+                        drop(executor.spawn(work).detach());
                     });
                     return Ok(executor.run(future));
                 }

@@ -156,7 +156,7 @@ impl Link {
         self.sent_bytes - self.bytes_at_last_ping >= self.send_window.bytes() / 2
     }
 
-    /// Records a ping that follows all bytes sent so far, and shares its frame with the fragment `fragment`, if any.
+    /// Records a ping that follows all bytes sent so far, and shares its frame with `fragment`, if any.
     pub(super) fn record_ping(&mut self, now: Time, number: u64, fragment: Option<MessageSlice>) {
         if self.pending_pings.len() >= PENDING_PINGS_MAX
             && let Some(oldest) = self.pending_pings.iter().position(|mark| mark.fragment.is_none())
@@ -165,13 +165,9 @@ impl Link {
         }
         self.bytes_at_last_ping = self.sent_bytes;
         let bytes_in_flight = self.sent_bytes - self.acked_bytes;
-        self.pending_pings.push_back(SentPing {
-            number,
-            sent_at: now,
-            sent_bytes: self.sent_bytes,
-            bytes_in_flight,
-            fragment,
-        });
+        let sent_bytes = self.sent_bytes;
+        let ping = SentPing { number, sent_at: now, sent_bytes, bytes_in_flight, fragment };
+        self.pending_pings.push_back(ping);
     }
 
     /// Handles the pong for ping `number`, which acknowledges all bytes sent before that ping.

@@ -74,12 +74,8 @@ impl Outbox {
         note.encode(group, frame);
         if !link.try_send_now(frame.len() - start) {
             self.pulse.mark += 1;
-            link.enqueue(QueuedMessage {
-                number: self.pulse.mark,
-                queue,
-                subject,
-                bytes: frame.split_off(start),
-            });
+            let bytes = frame.split_off(start);
+            link.enqueue(QueuedMessage { number: self.pulse.mark, queue, subject, bytes });
             frame.shrink_to(2 * start);
         }
     }
@@ -142,11 +138,8 @@ impl Outbox {
                 }
             }
             if link.needs_ping() {
-                link.record_ping(
-                    *now,
-                    put_ping(pulse, frames.frame_for(Recipient::Node(node))),
-                    None,
-                );
+                let number = put_ping(pulse, frames.frame_for(Recipient::Node(node)));
+                link.record_ping(*now, number, None);
             }
         }
         frames.full_frames.drain(..).chain(std::iter::from_fn(|| frames.open_frames.pop_first()))

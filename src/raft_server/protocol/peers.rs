@@ -90,10 +90,8 @@ impl Peers {
     }
 
     pub(super) fn unreachable_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.by_node
-            .iter()
-            .filter(|(_, peer)| matches!(peer.last_event, Some(PeerEvent::Down(_))))
-            .map(|(&node, _)| node)
+        let is_down = |peer: &Peer| matches!(peer.last_event, Some(PeerEvent::Down(_)));
+        self.by_node.iter().filter(move |(_, peer)| is_down(peer)).map(|(&node, _)| node)
     }
 
     pub(super) fn long_down_nodes(&self) -> &[NodeId] {

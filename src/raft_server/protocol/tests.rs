@@ -35,22 +35,13 @@ fn sample_header() -> SnapshotHeader {
     let mut cut = Cut::first(founding_record().log_ids(GROUP));
     cut.lanes.get_mut(&GROUP).expect("lane 0").configuration =
         founding_record().first_configuration().encode();
-    SnapshotHeader {
-        charter: founding_record(),
-        roster: sample_roster(),
-        commands: 6,
-        cut,
-        contents: BodyKind::PLAIN,
-    }
+    let (charter, roster) = (founding_record(), sample_roster());
+    SnapshotHeader { charter, roster, commands: 6, cut, contents: BodyKind::PLAIN }
 }
 
 fn sample_messages() -> Vec<HostMsg<'static>> {
-    let description = GroupInfo {
-        charter: founding_record(),
-        roster: sample_roster(),
-        has_begun: true,
-        is_complete: false,
-    };
+    let (charter, roster) = (founding_record(), sample_roster());
+    let description = GroupInfo { charter, roster, has_begun: true, is_complete: false };
     let message =
         Message { from: NodeId(1), to: NodeId(2), term: Term(3), body: MessageBody::WhoLeads };
     let words = [
@@ -96,11 +87,9 @@ fn sample_payloads() -> Vec<Vec<u8>> {
     let mut commands = PayloadBuf::for_commands();
     commands.push(b"xy");
     commands.push(b"");
-    let drafts = sample_changes()
-        .map(|change| PayloadBuf::from_change(&change, None))
-        .into_iter()
-        .chain([commands]);
-    drafts.map(|mut draft| draft.with_id(PROPOSAL_ID).to_vec()).collect()
+    let changes = sample_changes().map(|change| PayloadBuf::from_change(&change, None));
+    let payloads = changes.into_iter().chain([commands]);
+    payloads.map(|mut payload| payload.with_id(PROPOSAL_ID).to_vec()).collect()
 }
 
 fn hex_dump(bytes: &[u8]) -> String {

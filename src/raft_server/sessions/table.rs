@@ -109,10 +109,8 @@ impl SessionTable {
         {
             return Err(SessionError::TooFarAhead);
         }
-        self.outputs
-            .get(&(session, sequence))
-            .map(|bytes| O::decode(bytes).ok_or(SessionError::Unreadable))
-            .transpose()
+        let output = self.outputs.get(&(session, sequence));
+        output.map(|bytes| O::decode(bytes).ok_or(SessionError::Unreadable)).transpose()
     }
 
     /// Evicts `session` if the table is full and the session alone uses more than half of it.

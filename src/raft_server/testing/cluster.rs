@@ -143,11 +143,8 @@ impl<D: DiskStateMachine> Cluster<OnDisk<D>> {
     ) -> Self {
         let simulation = Simulation::new(config.seed);
         let clone = simulation.clone();
-        Self::bootstrap(
-            simulation,
-            config,
-            Box::new(move |disk| SharedMachine::from_disk_machine(open(&clone, disk))),
-        )
+        let open = move |disk| SharedMachine::from_disk_machine(open(&clone, disk));
+        Self::bootstrap(simulation, config, Box::new(open))
     }
 }
 
@@ -400,10 +397,8 @@ impl<M: Replicated> Cluster<M> {
             let process = seat.process.as_mut().expect("it runs");
             (process.server, process.ending) = (server, ending);
         };
-        let ending = match host
-            .start_with_machine(group, (self.shared.open)(self.disk(node).id()).map(observe))
-            .await
-        {
+        let machine = (self.shared.open)(self.disk(node).id()).map(observe);
+        let ending = match host.start_with_machine(group, machine).await {
             Ok(server) => {
                 set(Some(server.clone()), None);
                 server.stopped().await
@@ -412,11 +407,8 @@ impl<M: Replicated> Cluster<M> {
         };
         if let Err(Error::Rejected(reason @ (Reason::Restore(_) | Reason::Unreadable(_)))) = &ending
         {
-            self.shared
-                .ledger
-                .borrow_mut()
-                .defect
-                .get_or_insert(format!("{node} stopped: {reason}"));
+            let defect = format!("{node} stopped: {reason}");
+            self.shared.ledger.borrow_mut().defect.get_or_insert(defect);
         }
         set(None, Some(ending));
     }

@@ -147,13 +147,8 @@ impl Disk {
     /// # Panics
     /// If the group has none.
     pub fn damage_snapshot(&self, group: GroupId) {
-        self.0
-            .snapshots
-            .borrow()
-            .get(&group)
-            .expect("the group has a snapshot")
-            .is_damaged
-            .set(true);
+        let snapshots = self.0.snapshots.borrow();
+        snapshots.get(&group).expect("the group has a snapshot").is_damaged.set(true);
     }
 
     /// Whether the disk holds no log and no snapshot.
@@ -285,11 +280,8 @@ impl Spill for MemorySpill {
         Box::pin(async move {
             self.disk.simulate_latency().await;
             let rest = &self.entries[self.entries.partition_point(|entry| entry.index < from)..];
-            Ok(rest
-                .iter()
-                .zip(0..=self.disk.0.simulation.random(64))
-                .map(|it| it.0.clone())
-                .collect())
+            let last = self.disk.0.simulation.random(64);
+            Ok(rest.iter().zip(0..=last).map(|it| it.0.clone()).collect())
         })
     }
 }

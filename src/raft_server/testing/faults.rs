@@ -201,10 +201,9 @@ impl<M: Replicated> Cluster<M> {
     fn inject_clock_jump(&self, node: NodeId) {
         let reach = if self.simulation.chance(50) { 60_000 } else { 500 };
         let millis = self.random(2 * reach).cast_signed() - reach.cast_signed();
-        self.sim_host(node)
-            .process
-            .iter()
-            .for_each(|process| process.clock.set_skew_millis(millis));
+        if let Some(clock) = self.clock(node) {
+            clock.set_skew_millis(millis);
+        }
     }
 
     fn inject_leader_transfer(&self, node: NodeId) {

@@ -111,11 +111,8 @@ impl<M: StateMachine> Cluster<M> {
                 format!("`apply` is not deterministic: two machines differ after {count} commands");
             compare(&ahead, &behind, &what);
             apply(&mut restored, stretch);
-            compare(
-                &ahead,
-                &restored,
-                &format_args!("{snapshot} leaves out what later commands need"),
-            );
+            let flaw = format_args!("{snapshot} leaves out what later commands need");
+            compare(&ahead, &restored, &flaw);
         }
         ahead
     }

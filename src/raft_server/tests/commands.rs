@@ -49,10 +49,8 @@ fn enqueue_is_answered_before_apply_runs_and_a_later_read_sees_it() {
 
 #[test]
 fn enqueue_waits_until_no_other_lane_can_put_anything_before_it() {
-    let cluster = Cluster::with_config(
-        ClusterConfig { lanes: 3, ..ClusterConfig::new(1, 3) },
-        Store::default,
-    );
+    let config = ClusterConfig { lanes: 3, ..ClusterConfig::new(1, 3) };
+    let cluster = Cluster::with_config(config, Store::default);
     cluster.block_on(async {
         let server = cluster.settle().await.remove(0);
         drop_messages(&cluster, |_, note| {
@@ -144,8 +142,8 @@ fn a_minority_answers_nothing_and_says_which_commands_may_still_run() {
                 cluster.partition(&[node]);
                 let logged = leader.submit("a1").await;
                 assert!(matches!(logged, Err(Error::Unknown(Reason::TimedOut))), "{logged:?}");
-                assert!(matches!(rejection(leader.submit("b1").await), Reason::TimedOut));
-                assert!(matches!(rejection(leader.read_barrier().await), Reason::TimedOut));
+                assert_rejected!(leader.submit("b1").await, Reason::TimedOut);
+                assert_rejected!(leader.read_barrier().await, Reason::TimedOut);
                 assert_eq!(status(&cluster, node).await.unreachable.len(), 2);
             });
             assert_eq!(cluster.check().get(b'b'), None);
@@ -172,7 +170,7 @@ fn a_leader_with_a_lease_reads_without_a_message_and_not_after_a_pause() {
             cluster.server(N2).await.submit("kx").await.unwrap();
             let read = leader.read_barrier();
             cluster.resume(N1);
-            assert!(matches!(rejection(read.await), Reason::TimedOut));
+            assert_rejected!(read.await, Reason::TimedOut);
         });
     }
 }
@@ -183,12 +181,10 @@ fn a_command_may_be_empty_or_as_large_as_the_limit() {
         cluster.block_on(async {
             let server = cluster.server(N2).await;
             assert_eq!(server.submit([]).await.unwrap(), 0);
-            assert_eq!(
-                server.submit(vec![1; COMMAND_BYTES_MAX]).await.unwrap(),
-                COMMAND_BYTES_MAX - 1
-            );
-            let reason = rejection(server.enqueue(vec![2; COMMAND_BYTES_MAX + 1]).await);
-            assert!(matches!(reason, Reason::TooLarge { max: COMMAND_BYTES_MAX, .. }), "{reason}");
+            let length = server.submit(vec![1; COMMAND_BYTES_MAX]).await.unwrap();
+            assert_eq!(length, COMMAND_BYTES_MAX - 1);
+            let too_large = server.enqueue(vec![2; COMMAND_BYTES_MAX + 1]).await;
+            assert_rejected!(too_large, Reason::TooLarge { max: COMMAND_BYTES_MAX, .. });
             assert_eq!(status(&cluster, N2).await.applied, 2);
         });
         cluster.check();

@@ -50,10 +50,8 @@ pub(super) struct Reader(DiskStore, Vec<Vec<u8>>);
 pub(super) fn disk_cluster(config: ClusterConfig) -> DiskCluster {
     let devices = RefCell::new(BTreeMap::<u64, Rc<Device>>::new());
     Cluster::on_disk(config, move |simulation, disk| {
-        Sessions::open(DiskStore::open(
-            simulation,
-            devices.borrow_mut().entry(disk).or_default().clone(),
-        ))
+        let device = devices.borrow_mut().entry(disk).or_default().clone();
+        Sessions::open(DiskStore::open(simulation, device))
     })
 }
 
@@ -143,10 +141,8 @@ impl DiskStateMachine for DiskStore {
         id: SnapshotId,
     ) -> impl Future<Output = Result<Self, BoxError>> + 'static {
         assert!(self.device.snapshots.borrow_mut().insert(id));
-        let (work, writer) = (
-            self.simulate_io("receive"),
-            Self { uncommitted: CommittedState::default(), ..self.clone() },
-        );
+        let work = self.simulate_io("receive");
+        let writer = Self { uncommitted: CommittedState::default(), ..self.clone() };
         async { work.await.and(Ok(writer)) }
     }
 

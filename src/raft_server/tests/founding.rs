@@ -6,8 +6,8 @@ use sunstar_raft::MessageBody;
 
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, clusters, drop_messages, extra_host, fill_log, lane_count,
-    on_unchecked_clusters, reach_phase, rejection, run_on_clusters, status,
+    GROUP, N1, N2, N3, SECOND, clusters, drop_messages, extra_host, fill_and_settle, fill_log,
+    lane_count, on_unchecked_clusters, reach_phase, rejection, run_on_clusters, status,
 };
 use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::{Cluster, ClusterConfig, Disk};
@@ -16,6 +16,16 @@ use crate::{ConfigError, GroupConfig, HostConfig, Phase, Reason};
 fn bootstrap(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
     let members = cluster.members(nodes.iter().copied());
     GroupConfig::with_lanes(GROUP, members, lane_count(cluster.simulation().seed()))
+}
+
+/// Drops each frame that contains a Raft message for which `is_dropped(destination, lane, body)` is true.
+fn drop_raft_messages(cluster: &Cluster<Store>, is_dropped: fn(&str, u16, &MessageBody) -> bool) {
+    drop_messages(cluster, move |to, note| {
+        let HostMsg::Group { body: GroupMsg::Raft { lane, message }, .. } = note else {
+            return false;
+        };
+        is_dropped(to, *lane, &message.body)
+    });
 }
 
 /// Grows a group of one founder to three voters, and lets it fall idle.
@@ -31,8 +41,7 @@ async fn grow_to_three(cluster: &Cluster<Store>) {
 fn a_group_is_founded_only_when_all_founders_have_met() {
     run_on_clusters(3, async |cluster| {
         cluster.crash(N3);
-        let reason = rejection(cluster.server(N1).await.submit("kx").await);
-        assert!(matches!(reason, Reason::NotFound), "{reason}");
+        assert_rejected!(cluster.server(N1).await.submit("kx").await, Reason::NotFound);
         assert!(cluster.disk(N1).is_empty());
         assert_eq!(cluster.server(N1).await.status().await.unwrap().unreachable, [N3]);
         cluster.restart(N3);
@@ -44,11 +53,8 @@ fn a_group_is_founded_only_when_all_founders_have_met() {
 fn founders_that_miss_responses_still_become_voters() {
     for restarts in [false, true] {
         run_on_clusters(5, async |cluster| {
-            drop_messages(cluster, |to, note| {
-                let HostMsg::Group { body: GroupMsg::Raft { message, .. }, .. } = note else {
-                    return false;
-                };
-                matches!(message.body, MessageBody::SurveyResponse { .. }) && to >= "host-4"
+            drop_raft_messages(cluster, |to, _, body| {
+                matches!(body, MessageBody::SurveyResponse { .. }) && to >= "host-4"
             });
             cluster.sleep(10 * SECOND).await;
             drop_messages(cluster, |_, _| false);
@@ -66,11 +72,8 @@ fn founders_that_miss_responses_still_become_voters() {
 fn a_founder_wiped_during_bootstrap_blocks_no_lane() {
     let config = ClusterConfig { lanes: 2, ..ClusterConfig::new(1, 3) };
     let cluster = Cluster::with_config(config, Store::default);
-    drop_messages(&cluster, |_, note| {
-        let HostMsg::Group { body: GroupMsg::Raft { lane, message }, .. } = note else {
-            return false;
-        };
-        *lane == 1 && matches!(message.body, MessageBody::PreVote { .. })
+    drop_raft_messages(&cluster, |_, lane, body| {
+        lane == 1 && matches!(body, MessageBody::PreVote { .. })
     });
     cluster.block_on(cluster.sleep(10 * SECOND));
     let lanes = cluster.block_on(status(&cluster, N1)).lanes;
@@ -84,8 +87,7 @@ fn a_founder_wiped_during_bootstrap_blocks_no_lane() {
 #[test]
 fn a_wiped_first_founder_waits_for_its_group() {
     run_on_clusters(3, async |cluster| {
-        fill_log(cluster, N1).await;
-        cluster.settle().await;
+        fill_and_settle(cluster).await;
         cluster.wipe(N1);
         cluster.partition(&[N1]);
         cluster.restart(N1);
@@ -137,7 +139,7 @@ fn a_sole_founder_stops_after_recreating_its_group_in_isolation() {
             cluster.server(N1).await.ready().await.unwrap();
             cluster.sleep(5 * SECOND).await;
             cluster.heal();
-            assert!(matches!(rejection(cluster.stopped(N1).await), Reason::RivalGroup(_)));
+            assert_rejected!(cluster.stopped(N1).await, Reason::RivalGroup(_));
             assert_eq!(cluster.server(N2).await.submit("f").await.unwrap(), 600);
             // Apply the remedy that the error message suggests.
             cluster.wipe(N1);
@@ -152,11 +154,8 @@ fn founders_with_different_configs_report_an_error() {
     for cluster in clusters(2, |_| {}) {
         cluster.restart_with(N2, bootstrap(&cluster, &[N1, N2, N3]));
         cluster.block_on(async {
-            let reason = rejection(future::or(cluster.stopped(N1), cluster.stopped(N2)).await);
-            assert!(
-                matches!(reason, Reason::Config(ConfigError::FoundersDiffer { .. })),
-                "{reason}"
-            );
+            let stopped = future::or(cluster.stopped(N1), cluster.stopped(N2)).await;
+            assert_rejected!(stopped, Reason::Config(ConfigError::FoundersDiffer { .. }));
             cluster.sleep(10 * SECOND).await;
             assert!(cluster.disk(N1).is_empty() && cluster.disk(N2).is_empty());
         });
@@ -175,9 +174,8 @@ fn a_host_with_a_used_id_at_another_address_is_refused_and_disturbs_nobody() {
             let disk = Disk::new(cluster.simulation());
             let host = extra_host(cluster, HostConfig::new(N3, "elsewhere"), &disk);
             let config = GroupConfig::join(GROUP, [cluster.address(N1)]);
-            let reason =
-                rejection(host.start(config, Store::default).await.unwrap().stopped().await);
-            assert!(matches!(reason, Reason::Config(ConfigError::OtherAddress { .. })), "{reason}");
+            let stopped = host.start(config, Store::default).await.unwrap().stopped().await;
+            assert_rejected!(stopped, Reason::Config(ConfigError::OtherAddress { .. }));
             assert!(disk.is_empty());
             host.stop().await.unwrap();
             assert_eq!(status(cluster, N1).await.members, cluster.members([N1, N2, N3]));
@@ -213,15 +211,11 @@ fn a_rolled_back_disk_records_its_data_loss_and_is_repaired() {
         cluster.settle().await;
         let (disk, copy) = (cluster.disk(N3), Disk::new(cluster.simulation()));
         copy.copy_from(&disk);
-        fill_log(cluster, N1).await;
-        cluster.settle().await;
+        fill_and_settle(cluster).await;
         cluster.crash(N3);
         disk.copy_from(&copy);
-        drop_messages(cluster, |_, note| {
-            let HostMsg::Group { body: GroupMsg::Raft { message, .. }, .. } = note else {
-                return false;
-            };
-            matches!(message.body, MessageBody::SurveyResponse { .. })
+        drop_raft_messages(cluster, |_, _, body| {
+            matches!(body, MessageBody::SurveyResponse { .. })
         });
         cluster.restart(N3);
         cluster.sleep(3 * SECOND).await;

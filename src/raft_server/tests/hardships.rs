@@ -1,7 +1,7 @@
 //! Tests lasting faults: slow and broken links, hung and full disks, and wrong wall clocks.
 
 use super::store::Store;
-use super::{N1, N2, N3, SECOND, fill_log, metrics, rejection, run_on_clusters, status};
+use super::{N1, N2, N3, SECOND, fill_log, metrics, run_on_clusters, status};
 use crate::testing::{Cluster, ClusterConfig, Conditions};
 use crate::{BoxError, GroupConfig, GroupId, NodeId, Position, Reason, Replicated, StateMachine};
 
@@ -34,14 +34,18 @@ fn stable_cluster<M: StateMachine + Default>(voters: u64, lanes: u16) -> Cluster
     cluster
 }
 
+fn on_stable_cluster(voters: u64, lanes: u16, test: impl AsyncFnOnce(&Cluster<LogTimeMachine>)) {
+    let cluster = stable_cluster(voters, lanes);
+    cluster.block_on(test(&cluster));
+}
+
 /// Runs `work` at 4 Mbit/s, checking that host 1 keeps its leadership and followers. Returns the megabytes it sent.
 async fn run_on_slow_links<M: Replicated>(
     cluster: &Cluster<M>,
     work: impl Future<Output = ()>,
 ) -> u64 {
-    cluster
-        .network()
-        .set_conditions(Conditions { bytes_per_second: Some(500_000), ..Conditions::default() });
+    let conditions = Conditions { bytes_per_second: Some(500_000), ..Conditions::default() };
+    cluster.network().set_conditions(conditions);
     let before = metrics(cluster, N1).await;
     work.await;
     cluster.sleep(30 * SECOND).await;
@@ -53,21 +57,17 @@ async fn run_on_slow_links<M: Replicated>(
 
 #[test]
 fn large_commands_cross_a_narrow_link_once_and_without_an_election() {
-    let cluster = stable_cluster::<LogTimeMachine>(3, 1);
-    cluster.block_on(async {
-        for (node, count, is_late) in
-            [(N1, 1, false), (N2, 1, false), (N1, 100, false), (N1, 1, true)]
-        {
+    on_stable_cluster(3, 1, async |cluster| {
+        let cases = [(N1, 1, false), (N2, 1, false), (N1, 100, false), (N1, 1, true)];
+        for (node, count, is_late) in cases {
             let work = async {
                 if is_late {
                     cluster.crash(N3);
                 }
                 let server = cluster.server(node).await;
                 server.snapshot().await.unwrap();
-                for call in (0..count)
-                    .map(|_| server.submit(vec![7; 4_000_000 / count]))
-                    .collect::<Vec<_>>()
-                {
+                let calls = (0..count).map(|_| server.submit(vec![7; 4_000_000 / count]));
+                for call in calls.collect::<Vec<_>>() {
                     call.await.unwrap();
                 }
                 if is_late {
@@ -75,11 +75,8 @@ fn large_commands_cross_a_narrow_link_once_and_without_an_election() {
                     cluster.restart(N3);
                 }
             };
-            assert_eq!(
-                run_on_slow_links(&cluster, work).await,
-                8,
-                "{count} from {node}, {is_late}"
-            );
+            let megabytes = run_on_slow_links(cluster, work).await;
+            assert_eq!(megabytes, 8, "{count} from {node}, {is_late}");
         }
     });
 }
@@ -122,10 +119,8 @@ fn the_snapshots_of_many_groups_cross_a_narrow_link_once() {
         let ([first, second], groups) =
             ([N1, N2].map(|it| cluster.host(it).unwrap()), (1..=10).map(GroupId));
         for group in groups.clone() {
-            let server = first
-                .start(GroupConfig::new(group, cluster.members([N1])), Store::default)
-                .await
-                .unwrap();
+            let config = GroupConfig::new(group, cluster.members([N1]));
+            let server = first.start(config, Store::default).await.unwrap();
             server.submit(vec![7; 2_000_000]).await.unwrap();
             server.snapshot().await.unwrap();
         }
@@ -147,17 +142,15 @@ fn the_snapshots_of_many_groups_cross_a_narrow_link_once() {
 
 #[test]
 fn leaders_move_off_broken_links_and_return() {
-    for (count, links, serving) in
-        [(3, &[(1, 3)][..], 1..=3), (5, &[(1, 2), (3, 4), (5, 1)], 2..=5)]
-    {
-        let cluster = stable_cluster::<LogTimeMachine>(count.into(), count);
-        cluster.block_on(async {
+    let cases = [(3, &[(1, 3)][..], 1..=3), (5, &[(1, 2), (3, 4), (5, 1)], 2..=5)];
+    for (count, links, serving) in cases {
+        on_stable_cluster(count.into(), count, async |cluster| {
             for &(one, other) in links {
                 cluster.cut(NodeId(one), NodeId(other));
             }
             cluster.sleep(10 * SECOND).await;
             let terms =
-                async || status(&cluster, N2).await.lanes.iter().map(|it| it.term).sum::<u64>();
+                async || status(cluster, N2).await.lanes.iter().map(|it| it.term).sum::<u64>();
             let before = terms().await;
             for node in serving {
                 cluster.server(NodeId(node)).await.submit("x").await.unwrap();
@@ -166,14 +159,8 @@ fn leaders_move_off_broken_links_and_return() {
             assert_eq!(terms().await, before);
             cluster.heal();
             cluster.sleep(15 * SECOND).await;
-            assert!(
-                status(&cluster, N2)
-                    .await
-                    .lanes
-                    .iter()
-                    .filter_map(|it| it.leader)
-                    .eq(cluster.nodes())
-            );
+            let lanes = status(cluster, N2).await.lanes;
+            assert!(lanes.iter().filter_map(|it| it.leader).eq(cluster.nodes()));
         });
     }
 }
@@ -181,20 +168,15 @@ fn leaders_move_off_broken_links_and_return() {
 #[test]
 fn a_member_whose_disk_hangs_hands_over_and_keeps_a_bounded_log() {
     for (hung, lanes) in [(N1, 1), (N3, 1), (N1, 3)] {
-        let cluster = stable_cluster::<LogTimeMachine>(3, lanes);
-        cluster.block_on(async {
+        on_stable_cluster(3, lanes, async |cluster| {
             cluster.disk(hung).set_hung(true);
             for _ in 0..60 {
                 cluster.server(N2).await.submit(vec![7; 1 << 20]).await.unwrap();
                 cluster.sleep(SECOND / 20).await;
             }
-            let figures = metrics(&cluster, hung).await;
-            assert!(
-                figures.log_bytes < 36 << 20
-                    && figures.followers.is_empty()
-                    && figures.host.is_disk_stalled,
-                "{figures:?}"
-            );
+            let figures = metrics(cluster, hung).await;
+            assert!(figures.log_bytes < 36 << 20, "{figures:?}");
+            assert!(figures.followers.is_empty() && figures.host.is_disk_stalled, "{figures:?}");
             cluster.end_faults();
             cluster.settle().await;
         });
@@ -203,8 +185,7 @@ fn a_member_whose_disk_hangs_hands_over_and_keeps_a_bounded_log() {
 
 #[test]
 fn a_leader_whose_disk_hangs_serves_reads_if_no_other_can_be_elected() {
-    let cluster = stable_cluster::<LogTimeMachine>(2, 1);
-    cluster.block_on(async {
+    on_stable_cluster(2, 1, async |cluster| {
         cluster.disk(N1).set_hung(true);
         assert!(cluster.server(N1).await.submit("x").await.unwrap_err().is_unknown());
         cluster.server(N2).await.read_barrier().await.unwrap();
@@ -213,14 +194,13 @@ fn a_leader_whose_disk_hangs_serves_reads_if_no_other_can_be_elected() {
 
 #[test]
 fn a_group_whose_disks_are_all_slow_keeps_its_leader_and_takes_commands() {
-    let cluster = stable_cluster::<LogTimeMachine>(3, 1);
-    cluster.block_on(async {
+    on_stable_cluster(3, 1, async |cluster| {
         for node in cluster.nodes() {
             cluster.disk(node).set_latency(SECOND * 3 / 2..=2 * SECOND);
         }
-        let before = status(&cluster, N2).await.lanes[0].term;
-        fill_log(&cluster, N2).await;
-        assert_eq!(status(&cluster, N2).await.lanes[0].term, before);
+        let before = status(cluster, N2).await.lanes[0].term;
+        fill_log(cluster, N2).await;
+        assert_eq!(status(cluster, N2).await.lanes[0].term, before);
     });
 }
 
@@ -239,7 +219,7 @@ fn full_disks_refuse_commands_serve_reads_and_heal() {
                 if writers.contains(&node) {
                     server.submit("kx").await.unwrap();
                 } else {
-                    assert!(matches!(rejection(server.submit("kx").await), Reason::DiskFull));
+                    assert_rejected!(server.submit("kx").await, Reason::DiskFull);
                     assert_eq!(server.read(|it| it.get(b'k')).await.unwrap().unwrap(), b"xx");
                 }
             }
@@ -252,43 +232,37 @@ fn full_disks_refuse_commands_serve_reads_and_heal() {
 
 #[test]
 fn a_full_follower_keeps_its_reserve_for_elections() {
-    let cluster = stable_cluster::<LogTimeMachine>(3, 1);
-    cluster.block_on(async {
+    on_stable_cluster(3, 1, async |cluster| {
         cluster.disk(N3).set_full(true);
         for _ in 0..30 {
             cluster.server(N1).await.submit(vec![7; 1 << 20]).await.unwrap();
         }
         cluster.crash(N1);
         cluster.sleep(5 * SECOND).await;
-        assert_eq!(status(&cluster, N3).await.leader(), Some(N2));
-        assert!(matches!(rejection(cluster.server(N2).await.submit("x").await), Reason::DiskFull));
+        assert_eq!(status(cluster, N3).await.leader(), Some(N2));
+        assert_rejected!(cluster.server(N2).await.submit("x").await, Reason::DiskFull);
     });
 }
 
 #[test]
 fn one_wrong_wall_clock_neither_moves_nor_stops_log_time() {
     const YEAR_MILLIS: i64 = 365 * 86_400_000;
-    for (voters, lanes, skew) in
-        [(3, 1, YEAR_MILLIS), (3, 3, YEAR_MILLIS), (3, 1, -YEAR_MILLIS), (1, 1, YEAR_MILLIS)]
-    {
-        let cluster = stable_cluster::<LogTimeMachine>(voters, lanes);
-        cluster.block_on(async {
+    let cases =
+        [(3, 1, YEAR_MILLIS), (3, 3, YEAR_MILLIS), (3, 1, -YEAR_MILLIS), (1, 1, YEAR_MILLIS)];
+    for (voters, lanes, skew) in cases {
+        on_stable_cluster(voters, lanes, async |cluster| {
             let mut last = cluster.server(N1).await.submit("x").await.unwrap();
             for (skew, restarts) in [(skew, false), (skew, true), (0, false), (0, true)] {
-                cluster
-                    .nodes()
-                    .into_iter()
-                    .filter(|_| restarts)
-                    .for_each(|node| cluster.restart(node));
+                if restarts {
+                    cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
+                }
                 cluster.clock(N1).unwrap().set_skew_millis(skew);
                 cluster.sleep(30 * SECOND).await;
                 let time = cluster.server(N1).await.submit("x").await.unwrap();
                 let passed = time - std::mem::replace(&mut last, time);
                 // A sole voter has no other wall clock to compare its own with.
-                assert!(
-                    (29..=31).contains(&passed) || voters == 1 && skew > 0,
-                    "{passed} s with {skew}"
-                );
+                let may_jump = voters == 1 && skew > 0;
+                assert!((29..=31).contains(&passed) || may_jump, "{passed} s with {skew}");
             }
         });
     }

@@ -3,12 +3,13 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use futures_lite::{StreamExt, stream};
 use sunstar_base::GroupId;
 
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, on_unchecked_clusters,
-    rejection, run_on_clusters, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, is_ping_or_pong,
+    on_one_cluster, on_unchecked_clusters, run_on_clusters, status,
 };
 use crate::parts::Transport;
 use crate::protocol::frame::{Frame, HostMsg, Sender};
@@ -23,23 +24,19 @@ fn start_group(
     let config = GroupConfig::new(GroupId(group), cluster.members(cluster.nodes()));
     let start = |node| cluster.host(node).expect("it runs").start(config.clone(), Store::default);
     let starts: Vec<_> = cluster.nodes().into_iter().map(start).collect();
-    async {
-        let mut servers = Vec::new();
-        for start in starts {
-            servers.push(start.await.expect("it starts"));
-        }
-        servers
-    }
+    stream::iter(starts).then(|start| async { start.await.expect("it starts") }).collect()
+}
+
+/// Starts the groups `1..=count` at once, and returns the servers of each.
+async fn start_groups(cluster: &Cluster<Store>, count: u32) -> Vec<Vec<Server<Store>>> {
+    let starts: Vec<_> = (1..=count).map(|group| start_group(cluster, group)).collect();
+    stream::iter(starts).then(|start| start).collect().await
 }
 
 #[test]
 fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
-    let cluster = Cluster::new(1, 3, Store::default);
-    cluster.block_on(async {
-        let mut groups = Vec::new();
-        for start in (1..1000).map(|group| start_group(&cluster, group)).collect::<Vec<_>>() {
-            groups.push(start.await);
-        }
+    on_one_cluster(3, async |cluster| {
+        let groups = start_groups(cluster, 999).await;
         for call in groups.iter().map(|it| it[1].submit("kx")).collect::<Vec<_>>() {
             assert_eq!(call.await.unwrap(), 1);
         }
@@ -51,15 +48,15 @@ fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
         assert_eq!(led, [333; 3]);
         let pings = Rc::new(Cell::new(0));
         let seen = pings.clone();
-        drop_messages(&cluster, move |_, note| {
-            assert!(matches!(note, HostMsg::Ping(_) | HostMsg::Pong(_)), "{note:?}");
+        drop_messages(cluster, move |_, note| {
+            assert!(is_ping_or_pong(note), "{note:?}");
             seen.update(|count| count + 1);
             false
         });
         cluster.sleep(60 * SECOND).await;
         // Expect five pings per second in each of six directions, plus their pongs.
         assert!((3500..3700).contains(&pings.get()), "{pings:?}");
-        drop_messages(&cluster, |_, _| false);
+        drop_messages(cluster, |_, _| false);
         cluster.crash(N1);
         for call in groups.iter().map(|it| it[2].submit("kx")).collect::<Vec<_>>() {
             assert_eq!(call.await.unwrap(), 2);
@@ -73,11 +70,7 @@ fn a_wiped_host_fetches_the_snapshots_of_many_groups_without_long_pauses() {
     config.host.log_bytes = 1;
     let cluster = Cluster::with_config(config, Store::default);
     cluster.block_on(async {
-        let starts: Vec<_> = (1..=100).map(|group| start_group(&cluster, group)).collect();
-        let mut groups = Vec::new();
-        for start in starts {
-            groups.push(start.await);
-        }
+        let groups = start_groups(&cluster, 100).await;
         for call in groups.iter().map(|it| it[0].submit([1; 1000])).collect::<Vec<_>>() {
             call.await.unwrap();
         }
@@ -103,15 +96,14 @@ fn one_group_is_stopped_started_again_and_deleted_while_another_runs() {
         let servers = start_group(cluster, group.0).await;
         let (old, handle) = (&servers[0], servers[0].handle());
         assert_eq!(handle.submit("kx").await.unwrap(), 1);
-        let running = rejection(host.delete(group).await);
-        assert!(matches!(running, Reason::Config(ConfigError::Running(_))));
+        assert_rejected!(host.delete(group).await, Reason::Config(ConfigError::Running(_)));
         old.stop().await.unwrap();
         assert_eq!(servers[1].submit("kx").await.unwrap(), 2);
         let config = GroupConfig::join(group, [cluster.address(N2)]);
         let new = host.start(config.clone(), Store::default).await.unwrap();
         assert_eq!(new.handle().submit("kx").await.unwrap(), 3);
-        assert!(matches!(rejection(old.submit("kx").await), Reason::Stopped));
-        assert!(matches!(rejection(handle.submit("kx").await), Reason::Stopped));
+        assert_rejected!(old.submit("kx").await, Reason::Stopped);
+        assert_rejected!(handle.submit("kx").await, Reason::Stopped);
         new.stop().await.unwrap();
         host.delete(group).await.unwrap();
         let empty = host.start(config, Store::default).await.unwrap();
@@ -138,7 +130,7 @@ fn a_host_that_stops_finishes_its_calls_and_hands_over_without_a_timeout() {
         let (before, stop, after) =
             (leader.submit("kx"), leader.host().stop(), leader.submit("kx"));
         assert_eq!(before.await.unwrap(), 1);
-        assert!(matches!(rejection(after.await), Reason::Stopped));
+        assert_rejected!(after.await, Reason::Stopped);
         stop.await.unwrap();
         assert_eq!(cluster.server(N3).await.submit("kx").await.unwrap(), 2);
         let taken = cluster.simulation().elapsed().saturating_sub(began);
@@ -157,8 +149,8 @@ fn no_caller_waits_for_a_host_that_has_crashed() {
         cluster.crash(N1);
         assert!(matches!(local.await, Err(Error::Unknown(Reason::Stopped))));
         assert!(matches!(remote.await, Err(Error::Unknown(Reason::Stopped))));
-        assert!(matches!(rejection(unsent.await), Reason::Stopped));
-        assert!(matches!(rejection(server.read_barrier().await), Reason::Stopped));
+        assert_rejected!(unsent.await, Reason::Stopped);
+        assert_rejected!(server.read_barrier().await, Reason::Stopped);
     });
 }
 
@@ -170,11 +162,8 @@ fn a_host_drops_frames_that_it_cannot_read_or_that_are_not_its_own() {
         let mut stranger = cluster.network().bind("stranger");
         for (from, to) in [(N1, N1), (N2, N3), (N2, N1)] {
             let mut frame = Vec::new();
-            Frame::encode_head(
-                &Sender { node: from, life: 1, address: "stranger" },
-                Some(to),
-                &mut frame,
-            );
+            let sender = Sender { node: from, life: 1, address: "stranger" };
+            Frame::encode_head(&sender, Some(to), &mut frame);
             HostMsg::Ping(None).encode(GROUP, &mut frame);
             HostMsg::NotRunning.encode(GROUP, &mut frame);
             (0..=frame.len())

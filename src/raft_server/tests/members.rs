@@ -7,10 +7,10 @@ use sunstar_base::NodeId;
 
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_messages, extra_host, fill_log,
-    on_unchecked_clusters, reach_phase, rejection, run_on_clusters, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_messages, extra_host, fill_and_settle,
+    fill_log, is_ping_or_pong, on_unchecked_clusters, reach_phase, rejection, run_on_clusters,
+    status,
 };
-use crate::protocol::frame::HostMsg;
 use crate::testing::{Cluster, Disk, Task};
 use crate::{ConfigError, Error, GroupConfig, HostConfig, Phase, Reason};
 
@@ -19,11 +19,9 @@ fn spawn_write_load(cluster: &Cluster<Store>, node: NodeId) -> Task<()> {
     let clone = cluster.clone();
     cluster.spawn(async move {
         for _ in 0..100 {
-            let result = clone.server(node).await.submit("lx").await;
-            assert!(
-                matches!(result, Ok(_) | Err(Error::Unknown(Reason::SnapshotInstalled))),
-                "{result:?}"
-            );
+            if let Err(error) = clone.server(node).await.submit("lx").await {
+                assert!(matches!(error, Error::Unknown(Reason::SnapshotInstalled)), "{error:?}");
+            }
             clone.sleep(20 * MILLISECOND).await;
         }
     })
@@ -42,11 +40,8 @@ fn the_members_that_leave_can_be_switched_off_when_the_change_returns() {
             if let Some(load) = load {
                 load.await;
             }
-            cluster
-                .nodes()
-                .into_iter()
-                .filter(|it| !nodes.contains(it))
-                .for_each(|it| cluster.retire(it));
+            let leavers = cluster.nodes().into_iter().filter(|it| !nodes.contains(it));
+            leavers.for_each(|it| cluster.retire(it));
             cluster.sleep(3 * SECOND).await;
             assert_eq!(cluster.server(nodes[2]).await.submit("f").await.unwrap(), 600);
             assert_eq!(status(cluster, nodes[2]).await.members, members);
@@ -57,8 +52,7 @@ fn the_members_that_leave_can_be_switched_off_when_the_change_returns() {
 #[test]
 fn a_dead_voter_is_replaced() {
     run_on_clusters(3, async |cluster| {
-        fill_log(cluster, N1).await;
-        cluster.settle().await;
+        fill_and_settle(cluster).await;
         cluster.retire(N1);
         let new = cluster.add_host();
         cluster.server(N2).await.change_members(cluster.members([N2, N3, new])).await.unwrap();
@@ -129,8 +123,7 @@ fn a_joiner_at_a_dead_members_address_logs_nothing_and_can_replace_it() {
 #[test]
 fn a_member_moves_to_another_address_with_its_disk() {
     on_unchecked_clusters(3, async |cluster| {
-        fill_log(cluster, N1).await;
-        cluster.settle().await;
+        fill_and_settle(cluster).await;
         cluster.retire(N3);
         cluster.server(N1).await.add_voter(N3, "moved").await.unwrap();
         let host = extra_host(cluster, HostConfig::new(N3, "moved"), &cluster.disk(N3));
@@ -164,14 +157,12 @@ fn a_removed_member_learns_it_falls_silent_and_can_come_back() {
             let notes = Rc::new(Cell::new(0));
             let seen = notes.clone();
             drop_messages(cluster, move |_, note| {
-                seen.update(|count| {
-                    count + u32::from(!matches!(note, HostMsg::Ping(_) | HostMsg::Pong(_)))
-                });
+                seen.update(|count| count + u32::from(!is_ping_or_pong(note)));
                 false
             });
             let removed = cluster.server(N1).await;
-            assert!(matches!(rejection(removed.submit("kx").await), Reason::NotAMember));
-            assert!(matches!(rejection(removed.read_barrier().await), Reason::NotAMember));
+            assert_rejected!(removed.submit("kx").await, Reason::NotAMember);
+            assert_rejected!(removed.read_barrier().await, Reason::NotAMember);
             cluster.sleep(10 * SECOND).await;
             assert_eq!(notes.get(), 0);
             cluster.server(N2).await.add_voter(N1, cluster.address(N1)).await.unwrap();
@@ -235,8 +226,7 @@ fn a_former_member_redirects_a_new_server_without_rejecting_it() {
 #[test]
 fn two_of_five_that_lose_their_disks_together_vote_again() {
     run_on_clusters(5, async |cluster| {
-        fill_log(cluster, N1).await;
-        cluster.settle().await;
+        fill_and_settle(cluster).await;
         for node in [N1, N2] {
             cluster.wipe(node);
             cluster.restart(node);
@@ -260,8 +250,8 @@ fn a_chosen_leader_takes_over_and_again_after_its_restart() {
         load.await;
         cluster.crash(N3);
         cluster.sleep(5 * SECOND).await;
-        let reason = rejection(cluster.server(N1).await.transfer_leadership(N3).await);
-        assert!(matches!(reason, Reason::Unreachable(N3)), "{reason}");
+        let transfer = cluster.server(N1).await.transfer_leadership(N3).await;
+        assert_rejected!(transfer, Reason::Unreachable(N3));
         cluster.restart(N3);
         cluster.sleep(15 * SECOND).await;
         assert_eq!(status(cluster, N1).await.leader(), Some(N3));

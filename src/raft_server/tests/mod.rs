@@ -2,6 +2,14 @@
 //!
 //! `SUNSTAR_RAFT_SERVER_SEEDS=from..to` selects other seeds, and `SUNSTAR_RAFT_SERVER_TRACE=1` prints what the hosts send.
 
+/// Asserts that a call was rejected, for a reason that matches the pattern.
+macro_rules! assert_rejected {
+    ($result:expr, $($pattern:tt)+) => {{
+        let reason = $crate::tests::rejection($result);
+        assert!(matches!(&reason, $($pattern)+), "{reason}");
+    }};
+}
+
 mod commands;
 mod disk_store;
 mod founding;
@@ -50,16 +58,25 @@ fn on_unchecked_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
     clusters(voters, |_| {}).for_each(move |cluster| cluster.block_on(test(&cluster)));
 }
 
+/// Runs a test on one cluster of `voters`, with one lane and a fixed seed.
+fn on_one_cluster(voters: u64, test: impl AsyncFnOnce(&Cluster<Store>)) {
+    let cluster = Cluster::new(1, voters, Store::default);
+    cluster.block_on(test(&cluster));
+}
+
 fn clusters(voters: u64, adjust: impl Fn(&mut HostConfig)) -> impl Iterator<Item = Cluster<Store>> {
     seed_range(0..4).map(move |seed| {
-        let mut config =
-            ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, voters) };
+        let mut config = seeded_config(seed, voters);
         adjust(&mut config.host);
         let cluster = Cluster::with_config(config, Store::default);
         cluster.simulation().set_time_limit(600 * SECOND);
         drop_messages(&cluster, |_, _| false);
         cluster
     })
+}
+
+fn seeded_config(seed: u64, voters: u64) -> ClusterConfig {
+    ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, voters) }
 }
 
 fn lane_count(seed: u64) -> u16 {
@@ -98,6 +115,15 @@ async fn fill_log<M: Replicated>(cluster: &Cluster<M>, node: NodeId) {
     }
 }
 
+async fn fill_and_settle<M: Replicated>(cluster: &Cluster<M>) {
+    fill_log(cluster, N1).await;
+    cluster.settle().await;
+}
+
+fn is_ping_or_pong(message: &HostMsg<'_>) -> bool {
+    matches!(message, HostMsg::Ping(_) | HostMsg::Pong(_))
+}
+
 /// Drops each frame that contains a message for which `is_dropped(destination, message)` is true.
 fn drop_messages<M: Replicated>(
     cluster: &Cluster<M>,
@@ -112,13 +138,11 @@ fn drop_messages<M: Replicated>(
             let HostMsg::Fragment(piece) = note else { return None };
             assembly.add(Time(0), sender.life, piece)
         });
-        notes.extend(
-            whole.iter().flat_map(|it| Frame::decode_messages(it).expect("a host's own note")),
-        );
+        if let Some(whole) = &whole {
+            notes.extend(Frame::decode_messages(whole).expect("a host's own note"));
+        }
         if let Ok(simulation) = &trace {
-            for (_, note) in
-                notes.iter().filter(|it| !matches!(it.1, HostMsg::Ping(_) | HostMsg::Pong(_)))
-            {
+            for (_, note) in notes.iter().filter(|it| !is_ping_or_pong(&it.1)) {
                 eprintln!("{:?} {} to {to}: {note:?}", simulation.elapsed(), sender.node);
             }
         }

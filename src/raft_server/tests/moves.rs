@@ -3,11 +3,11 @@
 use super::disk_store::{DiskStore, disk_cluster};
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, extra_host, fill_log, lane_count,
-    on_unchecked_clusters, rejection, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, extra_host, fill_and_settle, fill_log,
+    lane_count, on_one_cluster, on_unchecked_clusters, rejection, seeded_config, status,
 };
 use crate::sessions::Sessions;
-use crate::testing::{Cluster, ClusterConfig, Disk};
+use crate::testing::{Cluster, Disk};
 use crate::{
     ConfigError, ExportMode, GroupConfig, GroupId, HostConfig, Members, NodeId, Reason, Replicated,
 };
@@ -41,49 +41,49 @@ fn a_deleted_moved_group_is_recreated_only_after_forget() {
                     cluster.restart(node);
                 }
                 let read = cluster.server(N1).await.read_barrier().await;
-                assert!(if forgets {
-                    read.is_ok()
+                if forgets {
+                    read.unwrap();
                 } else {
-                    matches!(rejection(read), Reason::Moved(_))
-                });
+                    assert_rejected!(read, Reason::Moved(_));
+                }
             }
         });
     }
 }
 
+/// Crashes a host `millis` into an import or a deletion. Returns whether the group then holds its data.
+fn has_data_after_crash(imports: bool, millis: u32) -> bool {
+    let cluster = Cluster::new(1, 1, Store::default);
+    cluster.block_on(async {
+        let server = cluster.server(N1).await;
+        server.submit("kx").await.unwrap();
+        let (bytes, host) =
+            (export(&cluster, N1, ExportMode::Current).await, server.host().handle());
+        let config =
+            GroupConfig::new(if imports { NEW_GROUP } else { GROUP }, cluster.members([N1]));
+        server.stop().await.unwrap();
+        let imported = config.clone();
+        cluster.spawn(async move {
+            if imports {
+                host.import_async(imported, &bytes[..]).await
+            } else {
+                host.delete(GROUP).await
+            }
+        });
+        cluster.sleep(millis * MILLISECOND).await;
+        cluster.restart_with(N1, config);
+        let server = futures_lite::future::or(cluster.server(N1), async {
+            panic!("{:?}", cluster.stopped(N1).await)
+        });
+        server.await.read(|it| it.get(b'k')).await.unwrap().is_some()
+    })
+}
+
 #[test]
 fn a_crash_during_a_deletion_or_an_import_leaves_all_or_nothing() {
     for imports in [false, true] {
-        let mut outcomes: Vec<_> = (0..30)
-            .map(|millis| {
-                let cluster = Cluster::new(1, 1, Store::default);
-                cluster.block_on(async {
-                    let server = cluster.server(N1).await;
-                    server.submit("kx").await.unwrap();
-                    let (bytes, host) =
-                        (export(&cluster, N1, ExportMode::Current).await, server.host().handle());
-                    let config = GroupConfig::new(
-                        if imports { NEW_GROUP } else { GROUP },
-                        cluster.members([N1]),
-                    );
-                    server.stop().await.unwrap();
-                    let imported = config.clone();
-                    cluster.spawn(async move {
-                        if imports {
-                            host.import_async(imported, &bytes[..]).await
-                        } else {
-                            host.delete(GROUP).await
-                        }
-                    });
-                    cluster.sleep(millis * MILLISECOND).await;
-                    cluster.restart_with(N1, config);
-                    let server = futures_lite::future::or(cluster.server(N1), async {
-                        panic!("{:?}", cluster.stopped(N1).await)
-                    });
-                    server.await.read(|it| it.get(b'k')).await.unwrap().is_some()
-                })
-            })
-            .collect();
+        let mut outcomes: Vec<_> =
+            (0..30).map(|millis| has_data_after_crash(imports, millis)).collect();
         outcomes.dedup();
         assert_eq!(outcomes, [!imports, imports]);
     }
@@ -92,17 +92,13 @@ fn a_crash_during_a_deletion_or_an_import_leaves_all_or_nothing() {
 #[test]
 fn members_find_each_other_when_all_addresses_change() {
     on_unchecked_clusters(3, async |cluster| {
-        fill_log(cluster, N1).await;
-        cluster.settle().await;
+        fill_and_settle(cluster).await;
         cluster.nodes().into_iter().for_each(|node| cluster.retire(node));
         for list in ["1=a,2=b,3=c", "1=b,2=c,3=a"] {
             let (members, mut servers): (Members, _) = (list.parse().unwrap(), Vec::new());
             for (node, address) in members.all() {
-                let config = GroupConfig::with_lanes(
-                    GROUP,
-                    members.clone(),
-                    lane_count(cluster.simulation().seed()),
-                );
+                let lanes = lane_count(cluster.simulation().seed());
+                let config = GroupConfig::with_lanes(GROUP, members.clone(), lanes);
                 let host = extra_host(cluster, HostConfig::new(node, address), &cluster.disk(node));
                 servers.push(host.start(config, Store::default).await.unwrap());
             }
@@ -119,41 +115,34 @@ fn members_find_each_other_when_all_addresses_change() {
 
 #[test]
 fn a_new_group_cannot_give_a_peer_a_second_address() {
-    let cluster = Cluster::new(1, 2, Store::default);
-    cluster.block_on(async {
+    on_one_cluster(2, async |cluster| {
         let config =
             GroupConfig::new(NEW_GROUP, cluster.members([N1]).with_voter(N2, "another core"));
-        let reason = rejection(cluster.server(N1).await.host().start(config, Store::default).await);
-        assert!(
-            matches!(reason, Reason::Config(ConfigError::SharedNode { node: N2, .. })),
-            "{reason}"
-        );
+        let result = cluster.server(N1).await.host().start(config, Store::default).await;
+        assert_rejected!(result, Reason::Config(ConfigError::SharedNode { node: N2, .. }));
     });
 }
 
 #[test]
 fn the_most_recent_survivor_is_not_the_one_with_the_longest_log() {
-    let cluster = Cluster::new(1, 3, Store::default);
-    cluster.block_on(async {
+    on_one_cluster(3, async |cluster| {
         cluster.sleep(15 * SECOND).await;
         cluster.partition(&[N1]);
         for _ in 0..100 {
             drop(cluster.server(N1).await.submit("ux"));
             cluster.sleep(MILLISECOND).await;
         }
-        fill_log(&cluster, N2).await;
-        let (deposed, other) = (status(&cluster, N1).await, status(&cluster, N2).await);
-        assert!(
-            deposed.lanes[0].last_index > other.lanes[0].last_index
-                && deposed.recency() < other.recency()
-        );
+        fill_log(cluster, N2).await;
+        let (deposed, other) = (status(cluster, N1).await, status(cluster, N2).await);
+        assert!(deposed.lanes[0].last_index > other.lanes[0].last_index);
+        assert!(deposed.recency() < other.recency());
     });
 }
 
 #[test]
 fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
     for seed in 0..6 {
-        let mut config = ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) };
+        let mut config = seeded_config(seed, 3);
         config.host.log_bytes = 1 << 20;
         let cluster = disk_cluster(config);
         cluster.block_on(async {
@@ -169,37 +158,24 @@ fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
             cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
             let bytes = export(&cluster, N3, ExportMode::Salvage).await;
 
-            let config = GroupConfig::with_lanes(
-                NEW_GROUP,
-                cluster.members([N1, N2, N3]),
-                lane_count(seed / 2),
-            );
+            let members = cluster.members([N1, N2, N3]);
+            let config = GroupConfig::with_lanes(NEW_GROUP, members, lane_count(seed / 2));
             let start = async |node| {
-                let machine =
-                    Sessions::open(DiskStore::open(cluster.simulation(), std::rc::Rc::default()))
-                        .unwrap();
+                let store = DiskStore::open(cluster.simulation(), std::rc::Rc::default());
+                let machine = Sessions::open(store).unwrap();
                 cluster.host(node).unwrap().start_on_disk(config.clone(), machine).await.unwrap()
             };
             let early = start(N1).await;
-            cluster
-                .host(N2)
-                .unwrap()
-                .handle()
-                .import_async(config.clone(), &bytes[..])
-                .await
-                .unwrap();
+            let host = cluster.host(N2).unwrap();
+            host.handle().import_async(config.clone(), &bytes[..]).await.unwrap();
             let importer = start(N2).await;
-            assert!(
-                matches!(rejection(importer.submit("fx").await), Reason::NotFound),
-                "it is the only voter"
-            );
+            let reason = rejection(importer.submit("fx").await);
+            assert!(matches!(reason, Reason::NotFound), "it is the only voter");
             assert_eq!(importer.status().await.unwrap().phase, crate::Phase::CatchingUp);
             for server in [start(N3).await, early, importer] {
                 assert_eq!(server.submit_once(request, "fx").await.unwrap(), Ok(601));
-                assert_eq!(
-                    server.read_stale(|it| it.committed.store.get(b'f')).unwrap().len(),
-                    601
-                );
+                let list = server.read_stale(|it| it.committed.store.get(b'f')).unwrap();
+                assert_eq!(list.len(), 601);
             }
         });
     }
@@ -207,12 +183,11 @@ fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
 
 #[test]
 fn an_import_refuses_a_damaged_export_and_replaces_nothing() {
-    let cluster = Cluster::new(1, 1, Store::default);
-    cluster.block_on(async {
+    on_one_cluster(1, async |cluster| {
         let server = cluster.server(N1).await;
         server.submit("kx").await.unwrap();
         let (bytes, host) =
-            (export(&cluster, N1, ExportMode::Current).await, server.host().handle());
+            (export(cluster, N1, ExportMode::Current).await, server.host().handle());
         let config = GroupConfig::new(NEW_GROUP, cluster.members([N1]));
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
@@ -223,31 +198,25 @@ fn an_import_refuses_a_damaged_export_and_replaces_nothing() {
             }
         }
         host.import_async(config.clone(), &bytes[..]).await.unwrap();
-        let again = rejection(host.import_async(config.clone(), &bytes[..]).await);
-        assert!(matches!(again, Reason::Config(ConfigError::Stored(NEW_GROUP))), "{again}");
-        assert_eq!(
-            host.start(config, Store::default).await.unwrap().submit("kx").await.unwrap(),
-            2
-        );
+        let result = host.import_async(config.clone(), &bytes[..]).await;
+        assert_rejected!(result, Reason::Config(ConfigError::Stored(NEW_GROUP)));
+        let imported = host.start(config, Store::default).await.unwrap();
+        assert_eq!(imported.submit("kx").await.unwrap(), 2);
     });
 }
 
 #[test]
 fn an_export_that_nobody_reads_keeps_no_host_from_stopping() {
-    let cluster = Cluster::new(1, 1, Store::default);
-    cluster.block_on(async {
+    on_one_cluster(1, async |cluster| {
         let host =
-            extra_host(&cluster, HostConfig::new(N2, "alone"), &Disk::new(cluster.simulation()));
-        let server = host
-            .start(GroupConfig::new(NEW_GROUP, "2=alone".parse().unwrap()), Store::default)
-            .await
-            .unwrap()
-            .handle();
+            extra_host(cluster, HostConfig::new(N2, "alone"), &Disk::new(cluster.simulation()));
+        let config = GroupConfig::new(NEW_GROUP, "2=alone".parse().unwrap());
+        let server = host.start(config, Store::default).await.unwrap().handle();
         server.submit(vec![7; 5 << 20]).await.unwrap();
         let mut export = std::pin::pin!(server.export_async(ExportMode::Salvage, Vec::new()));
         assert!(futures_lite::future::poll_once(&mut export).await.is_none());
         cluster.sleep(SECOND).await;
         host.stop().await.unwrap();
-        assert!(matches!(rejection(export.await), Reason::Stopped));
+        assert_rejected!(export.await, Reason::Stopped);
     });
 }

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use super::disk_store::{Device, DiskCluster, DiskStore, disk_cluster};
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, drop_messages, fill_log, lane_count, metrics, on_unchecked_clusters,
-    rejection, seed_range, status,
+    GROUP, N1, N2, N3, SECOND, drop_messages, fill_and_settle, fill_log, metrics,
+    on_unchecked_clusters, rejection, seed_range, seeded_config, status,
 };
 use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::ClusterConfig;
@@ -14,12 +14,10 @@ use crate::{GroupConfig, NodeId, Reason};
 
 fn on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
     for seed in seed_range(0..2) {
-        let cluster =
-            disk_cluster(ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) });
+        let cluster = disk_cluster(seeded_config(seed, 3));
         cluster.simulation().set_time_limit(600 * SECOND);
         cluster.block_on(async {
-            fill_log(&cluster, N1).await;
-            cluster.settle().await;
+            fill_and_settle(&cluster).await;
             cluster.sleep(5 * SECOND).await;
             test(&cluster).await;
         });
@@ -51,10 +49,8 @@ fn a_restart_executes_only_what_the_machine_lacks() {
     on_disk_clusters(async |cluster| {
         restart_with_machine_ahead(cluster, N2).await;
         cluster.server(N2).await.submit("fx").await.unwrap();
-        assert_eq!(
-            (list_length(cluster, N2).await, disk_of(cluster, N2).await.executed.get()),
-            (1201, 1)
-        );
+        assert_eq!(list_length(cluster, N2).await, 1201);
+        assert_eq!(disk_of(cluster, N2).await.executed.get(), 1);
         assert_eq!(metrics(cluster, N2).await.snapshots_installed, 0);
     });
 }
@@ -65,10 +61,8 @@ fn an_idle_machine_syncs_once() {
         let before = metrics(cluster, N2).await.snapshots_taken;
         cluster.server(N2).await.submit("fx").await.unwrap();
         cluster.sleep(20 * SECOND).await;
-        assert_eq!(
-            (status(cluster, N2).await.snapshot, metrics(cluster, N2).await.snapshots_taken),
-            (61, before + 1)
-        );
+        assert_eq!(status(cluster, N2).await.snapshot, 61);
+        assert_eq!(metrics(cluster, N2).await.snapshots_taken, before + 1);
     });
 }
 
@@ -82,10 +76,8 @@ fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
         restart_with_machine_ahead(cluster, N1).await;
         cluster.crash(N2);
         cluster.restart(N3);
-        assert_eq!(
-            (list_length(cluster, N3).await, disk_of(cluster, N3).await.executed.get()),
-            (1800, 0)
-        );
+        assert_eq!(list_length(cluster, N3).await, 1800);
+        assert_eq!(disk_of(cluster, N3).await.executed.get(), 0);
     });
 }
 
@@ -199,8 +191,8 @@ fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
             let device = disk_of(cluster, N3).await;
             device.failing.set(step);
             fill_log(cluster, N1).await;
-            let reason = rejection(cluster.stopped(N3).await);
-            assert!(matches!(&reason, Reason::Machine(text) if text.contains(step)), "{reason}");
+            let stopped = cluster.stopped(N3).await;
+            assert_rejected!(stopped, Reason::Machine(text) if text.contains(step));
             device.failing.take();
             cluster.restart(N3);
             assert_eq!(list_length(cluster, N3).await, 1200, "{step}");
@@ -251,14 +243,10 @@ fn migration_to_disk_works_and_a_foreign_machine_is_rejected() {
             assert_eq!(server.submit("fx").await.unwrap(), length);
             server.stop().await.unwrap();
         }
-        assert!(
-            rejection(start(Rc::default()).await).to_string().contains("has applied 0 commands")
-        );
-        assert!(
-            rejection(host.start(config.clone(), Store::default).await)
-                .to_string()
-                .contains("start_on_disk")
-        );
+        let reason = rejection(start(Rc::default()).await);
+        assert!(reason.to_string().contains("has applied 0 commands"));
+        let reason = rejection(host.start(config.clone(), Store::default).await);
+        assert!(reason.to_string().contains("start_on_disk"));
         host.delete(GROUP).await.unwrap();
         assert!(rejection(start(device).await).to_string().contains("has no log"));
     });

@@ -4,12 +4,12 @@ use futures_lite::future::{poll_once, zip};
 
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, fill_log, lane_count, metrics, rejection, run_on_clusters,
-    seed_range, status,
+    GROUP, N1, N2, N3, SECOND, fill_log, metrics, on_one_cluster, run_on_clusters, seed_range,
+    seeded_config, status,
 };
-use crate::testing::{Cluster, ClusterConfig};
+use crate::testing::Cluster;
 use crate::{
-    BoxError, Event, Events, GroupConfig, MemberChange, NodeId, Phase, Position, Reason,
+    BoxError, Error, Event, Events, GroupConfig, MemberChange, NodeId, Phase, Position, Reason,
     StateMachine,
 };
 
@@ -43,10 +43,7 @@ impl StateMachine for VetoMachine {
 #[test]
 fn the_machine_sees_each_change_before_vetoing_the_next() {
     for seed in seed_range(0..4) {
-        let cluster = Cluster::with_config(
-            ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 4) },
-            VetoMachine::default,
-        );
+        let cluster = Cluster::with_config(seeded_config(seed, 4), VetoMachine::default);
         cluster.block_on(async {
             let servers = cluster.settle().await;
             let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N2)]));
@@ -56,7 +53,7 @@ fn the_machine_sees_each_change_before_vetoing_the_next() {
                 zip(servers[0].remove_member(N3), servers[1].remove_member(NodeId(4))).await;
             assert!(one.is_ok() != other.is_ok());
             for vetoed in [one.and(other), servers[0].remove_member(N2).await] {
-                assert!(matches!(rejection(vetoed), Reason::Vetoed(text) if text == "not so"));
+                assert_rejected!(vetoed, Reason::Vetoed(text) if text == "not so");
             }
             servers[0].transfer_leadership(N2).await.unwrap();
             servers[0].add_voter(joiner, cluster.address(joiner)).await.unwrap();
@@ -71,20 +68,15 @@ fn only_one_of_concurrent_conditional_changes_succeeds() {
         let (servers, old) = (cluster.settle().await, cluster.members([N1, N2, N3]));
         cluster.sleep(15 * SECOND).await;
         let wanted = [4, 5, 6, 7].map(|id| old.clone().with_learner(NodeId(id), id.to_string()));
-        let calls = servers
-            .iter()
-            .cycle()
-            .zip(&wanted)
-            .map(|(it, new)| it.handle().change_members_from(old.clone(), new.clone()));
+        let handles = servers.iter().cycle().map(crate::Server::handle);
+        let calls =
+            handles.zip(&wanted).map(|(it, new)| it.change_members_from(old.clone(), new.clone()));
         let (mut winners, mut found) = (Vec::new(), Vec::new());
         for (call, new) in calls.collect::<Vec<_>>().into_iter().zip(wanted) {
             match call.await {
                 Ok(()) => winners.push(new),
-                failed => found.extend(if let Reason::MembersDiffer(members) = rejection(failed) {
-                    Some(members)
-                } else {
-                    None
-                }),
+                Err(Error::Rejected(Reason::MembersDiffer(members))) => found.push(members),
+                Err(other) => panic!("{other}"),
             }
         }
         assert_eq!(found, vec![winners[0].clone(); 3]);
@@ -102,10 +94,9 @@ async fn drain_events(events: &mut Events) -> Vec<Event> {
 
 #[test]
 fn events_report_each_change_and_slow_readers_get_the_last() {
-    let cluster = Cluster::new(1, 3, Store::default);
-    cluster.block_on(async {
+    on_one_cluster(3, async |cluster| {
         cluster.sleep(15 * SECOND).await;
-        let (server, term) = (cluster.server(N2).await, status(&cluster, N2).await.lanes[0].term);
+        let (server, term) = (cluster.server(N2).await, status(cluster, N2).await.lanes[0].term);
         let led = |node, term| Event::Leader { lane: 0, leader: Some(node), term };
         let members = |nodes: &[_], is_changing| Event::Members {
             members: cluster.members(nodes.to_vec()),
@@ -113,10 +104,8 @@ fn events_report_each_change_and_slow_readers_get_the_last() {
         };
         let mut events = server.handle().events();
         cluster.sleep(SECOND).await;
-        assert_eq!(
-            drain_events(&mut events).await,
-            [Event::Phase(Phase::Serving), members(&[N1, N2, N3], false), led(N1, term)]
-        );
+        let initial = [Event::Phase(Phase::Serving), members(&[N1, N2, N3], false), led(N1, term)];
+        assert_eq!(drain_events(&mut events).await, initial);
         server.remove_member(N3).await.unwrap();
         assert_eq!(drain_events(&mut events).await, [true, false].map(|it| members(&[N1, N2], it)));
         for node in [N2, N1].repeat(50) {
@@ -136,32 +125,27 @@ fn events_report_each_change_and_slow_readers_get_the_last() {
 
 #[test]
 fn metrics_show_the_lag_of_each_follower_and_its_snapshot() {
-    let cluster = Cluster::new(1, 3, Store::default);
-    cluster.block_on(async {
+    on_one_cluster(3, async |cluster| {
         cluster.sleep(15 * SECOND).await;
         cluster.crash(N3);
         cluster.sleep(3 * SECOND).await;
-        fill_log(&cluster, N1).await;
-        let figures = metrics(&cluster, N1).await;
+        fill_log(cluster, N1).await;
+        let figures = metrics(cluster, N1).await;
         let followers = figures.followers.iter().map(|it| (it.node, it.lag, it.is_reachable));
         assert!(followers.eq([(N2, 0, true), (N3, 60, false)]), "{figures:?}");
-        assert!(
-            figures.applied == 60 && figures.snapshots_taken > 1 && figures.host.log_writes >= 60
-        );
+        assert_eq!(figures.applied, 60);
+        assert!(figures.snapshots_taken > 1 && figures.host.log_writes >= 60);
         cluster.restart(N3);
         cluster.settle().await;
-        let (leader, follower) = (metrics(&cluster, N1).await, metrics(&cluster, N3).await);
-        assert_eq!(
-            (leader.snapshots_sent, follower.snapshots_installed, follower.leader_changes),
-            (1, 1, 1)
-        );
+        let (leader, follower) = (metrics(cluster, N1).await, metrics(cluster, N3).await);
+        assert_eq!(leader.snapshots_sent, 1);
+        assert_eq!((follower.snapshots_installed, follower.leader_changes), (1, 1));
     });
 }
 
 #[test]
 fn a_query_that_panics_fails_alone() {
-    let cluster = Cluster::new(1, 1, Store::default);
-    cluster.block_on(async {
+    on_one_cluster(1, async |cluster| {
         let (server, query) =
             (cluster.server(N1).await, |it: &Store| it.get(b'k').expect("no such list"));
         for read in [
@@ -169,7 +153,7 @@ fn a_query_that_panics_fails_alone() {
             server.handle().read(query).await,
             server.handle().read_stale(query).await,
         ] {
-            assert!(matches!(rejection(read), Reason::Panicked(text) if text == "no such list"));
+            assert_rejected!(read, Reason::Panicked(text) if text == "no such list");
         }
         server.submit("kx").await.unwrap();
     });

@@ -3,7 +3,7 @@
 use sunstar_base::{GroupId, NodeId};
 
 use super::store::Store;
-use super::{GROUP, N1, N2, N3, SECOND, fill_log, on_unchecked_clusters, rejection, status};
+use super::{GROUP, N1, N2, N3, SECOND, fill_log, on_unchecked_clusters, status};
 use crate::{ConfigError, Reason};
 
 #[test]
@@ -24,11 +24,11 @@ fn salvage_recovers_all_commands_stored_on_a_survivor() {
         assert_ne!(survivor.read_stale(Store::clone), whole, "it knows of no commit");
 
         let salvage = |group| survivor.host().salvage(group, Store::default);
-        assert!(matches!(rejection(salvage(GROUP).await), Reason::Config(ConfigError::Running(_))));
+        assert_rejected!(salvage(GROUP).await, Reason::Config(ConfigError::Running(_)));
         survivor.stop().await.unwrap();
         assert_eq!(salvage(GROUP).await.unwrap(), whole);
         assert_eq!(salvage(GROUP).await.unwrap(), whole, "the storage is as it was");
-        assert!(matches!(rejection(salvage(GroupId(7)).await), Reason::NothingStored));
+        assert_rejected!(salvage(GroupId(7)).await, Reason::NothingStored);
     });
 }
 

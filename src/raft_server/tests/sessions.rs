@@ -7,9 +7,9 @@ use sunstar_testbed::extent;
 
 use super::disk_store::disk_cluster;
 use super::store::Store;
-use super::{MILLISECOND, N1, N2, SECOND, lane_count, seed_range};
-use crate::sessions::{SessionError, SessionReply, Sessions};
-use crate::testing::{Cluster, ClusterConfig, Faults};
+use super::{MILLISECOND, N1, N2, SECOND, seed_range, seeded_config};
+use crate::sessions::{Session, SessionError, SessionReply, Sessions};
+use crate::testing::{Cluster, Faults};
 use crate::{BoxError, Position, Replicated, StateMachine};
 
 /// Runs three clients that each append to a list, resubmitting each command until answered twice. Counts unknown outcomes.
@@ -53,7 +53,7 @@ fn retry_under_faults<M: Replicated<Output = SessionReply<usize>>>(
 fn retried_commands_run_once_under_all_faults_in_memory_and_on_disk() {
     let mut unknown = 0;
     for seed in seed_range(0..extent(2, 6)) {
-        let mut config = ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) };
+        let mut config = seeded_config(seed, 3);
         config.host.request_timeout = SECOND;
         let cluster = Cluster::with_config(config.clone(), Sessions::<Store>::default);
         unknown += retry_under_faults(&cluster, |it| it);
@@ -76,13 +76,8 @@ fn a_session_refuses_what_it_cannot_run_once() {
     let cluster = Cluster::new(1, 3, Sessions::<Store>::default);
     cluster.block_on(async {
         let (one, other) = (cluster.server(N1).await, cluster.server(N2).await.handle());
-        let session = one
-            .open_session(10 * SECOND)
-            .await
-            .unwrap()
-            .to_string()
-            .parse::<crate::sessions::Session>()
-            .unwrap();
+        let text = one.open_session(10 * SECOND).await.unwrap().to_string();
+        let session: Session = text.parse().unwrap();
         for (rest, sequence, oldest, expected) in [
             (0, 2, 1, Ok(1)),
             (9, 1, 1, Ok(2)),
@@ -99,15 +94,11 @@ fn a_session_refuses_what_it_cannot_run_once() {
         let session = other.open_session(10 * SECOND).await.unwrap();
         // This command and its snapshot record both start with the session prefix.
         assert_eq!(one.submit_once(session.request(0), b"\xFFsession").await.unwrap(), Ok(7));
-        assert_eq!(
-            one.submit(b"\xFFsession").await.unwrap(),
-            SessionReply::Refused(SessionError::Unreadable)
-        );
+        let reply = one.submit(b"\xFFsession").await.unwrap();
+        assert_eq!(reply, SessionReply::Refused(SessionError::Unreadable));
         other.close_session(session).await.unwrap();
-        assert_eq!(
-            one.submit_once(session.request(1), "kx").await.unwrap(),
-            Err(SessionError::Expired)
-        );
+        let reply = one.submit_once(session.request(1), "kx").await.unwrap();
+        assert_eq!(reply, Err(SessionError::Expired));
         assert_eq!(one.submit("kx").await.unwrap(), SessionReply::Output(4));
     });
     cluster.check();
@@ -142,11 +133,8 @@ fn the_least_recently_used_session_is_evicted() {
             requests.push(server.open_session(60 * SECOND).await.unwrap().request(1));
         }
         for (at, is_known) in [(0, true), (1, true), (0, true), (2, true), (1, false), (0, true)] {
-            assert_eq!(
-                server.submit_once(requests[at], "").await.unwrap().is_ok(),
-                is_known,
-                "{at}"
-            );
+            let reply = server.submit_once(requests[at], "").await.unwrap();
+            assert_eq!(reply.is_ok(), is_known, "{at}");
         }
         let greedy = server.open_session(60 * SECOND).await.unwrap();
         for (sequence, is_known) in [(1, true), (2, true), (3, false)] {

@@ -76,10 +76,8 @@ fn a_slow_entry_takes_many_turns_and_is_seen_only_whole() {
         let (host, spent) = slow_host(&cluster);
         cluster.block_on(async {
             let group = GroupConfig::new(GROUP, Members::new([(host.node(), "slow")]));
-            let server = host
-                .start(group, move || SlowMachine(Store::default(), spent.clone()))
-                .await
-                .unwrap();
+            let make_empty = move || SlowMachine(Store::default(), spent.clone());
+            let server = host.start(group, make_empty).await.unwrap();
             server.ready().await.unwrap();
 
             // Applying all these commands takes twice the request timeout.

@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, lane_count, rejection,
-    run_on_clusters, seed_range, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_and_settle, fill_log,
+    run_on_clusters, seed_range, seeded_config, status,
 };
 use crate::parts::{CHUNK_BYTES_MAX, StorageError};
 use crate::protocol::frame::{GroupMsg, HostMsg};
-use crate::testing::{Cluster, ClusterConfig, Conditions};
+use crate::testing::{Cluster, Conditions};
 use crate::{BoxError, Error, Position, Reason, StateMachine};
 
 /// A state machine where each command is a length, and adds a record of that many bytes.
@@ -44,7 +44,7 @@ impl StateMachine for RecordMachine {
 fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
     const CHUNK: usize = CHUNK_BYTES_MAX;
     for seed in seed_range(0..2) {
-        let config = ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) };
+        let config = seeded_config(seed, 3);
         let cluster = Cluster::with_config(config, RecordMachine::default);
         let last_chunk = Rc::new(Cell::new(0));
         let seen = last_chunk.clone();
@@ -92,10 +92,8 @@ fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
 fn a_snapshot_that_the_machine_refuses_stops_the_server_and_replaces_nothing() {
     let is_unreadable = Rc::new(Cell::new(false));
     let flag = is_unreadable.clone();
-    let cluster = Cluster::new(1, 3, move || RecordMachine {
-        records: Vec::new(),
-        is_unreadable: flag.clone(),
-    });
+    let make_empty = move || RecordMachine { records: Vec::new(), is_unreadable: flag.clone() };
+    let cluster = Cluster::new(1, 3, make_empty);
     cluster.block_on(async {
         let servers = cluster.settle().await;
         cluster.partition(&[N3]);
@@ -105,11 +103,10 @@ fn a_snapshot_that_the_machine_refuses_stops_the_server_and_replaces_nothing() {
         }
         is_unreadable.set(true);
         cluster.heal();
-        let reason = rejection(servers[2].stopped().await);
-        assert!(matches!(&reason, Reason::Restore(text) if text.contains("future")), "{reason}");
+        assert_rejected!(servers[2].stopped().await, Reason::Restore(text) if text.contains("future"));
         assert_eq!(servers[2].read_stale(|it| it.records.len()), 0);
         cluster.restart(N2);
-        assert!(matches!(rejection(cluster.stopped(N2).await), Reason::Restore(_)));
+        assert_rejected!(cluster.stopped(N2).await, Reason::Restore(_));
         is_unreadable.set(false);
         for node in [N2, N3] {
             cluster.restart(node);
@@ -122,13 +119,11 @@ fn a_snapshot_that_the_machine_refuses_stops_the_server_and_replaces_nothing() {
 #[test]
 fn a_damaged_snapshot_fails_the_start_until_the_disk_is_wiped() {
     run_on_clusters(3, async |cluster| {
-        fill_log(cluster, N1).await;
-        cluster.settle().await;
+        fill_and_settle(cluster).await;
         cluster.crash(N2);
         cluster.disk(N2).damage_snapshot(GROUP);
         cluster.restart(N2);
-        let reason = rejection(cluster.stopped(N2).await);
-        assert!(matches!(reason, Reason::Storage(StorageError::Damaged { .. })), "{reason}");
+        assert_rejected!(cluster.stopped(N2).await, Reason::Storage(StorageError::Damaged { .. }));
         cluster.wipe(N2);
     });
 }
@@ -136,8 +131,7 @@ fn a_damaged_snapshot_fails_the_start_until_the_disk_is_wiped() {
 #[test]
 fn a_leader_replaces_a_damaged_snapshot_that_it_cannot_send() {
     run_on_clusters(3, async |cluster| {
-        fill_log(cluster, N1).await;
-        cluster.settle().await;
+        fill_and_settle(cluster).await;
         cluster.wipe(N3);
         cluster.sleep(5 * SECOND).await;
         for node in [N1, N2] {
@@ -169,9 +163,9 @@ fn a_failed_write_is_not_acknowledged_and_stops_the_host() {
         fill_log(cluster, N1).await;
         cluster.disk(N1).fail_logs(true);
         assert!(matches!(server.submit("kx").await, Err(Error::Unknown(Reason::Storage(_)))));
-        assert!(matches!(rejection(server.submit("rx").await), Reason::Storage(_)));
-        assert!(matches!(rejection(server.host().stop().await), Reason::Storage(_)));
-        assert!(matches!(rejection(server.handle().status().await), Reason::Storage(_)));
+        assert_rejected!(server.submit("rx").await, Reason::Storage(_));
+        assert_rejected!(server.host().stop().await, Reason::Storage(_));
+        assert_rejected!(server.handle().status().await, Reason::Storage(_));
         cluster.end_faults();
         cluster.restart(N1);
         assert_eq!(cluster.server(N1).await.submit("f").await.unwrap(), 600);

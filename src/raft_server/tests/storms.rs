@@ -103,15 +103,7 @@ async fn run_client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<Histor
         cluster.sleep(Duration::from_millis(cluster.random(pause))).await;
         let number = id * 1_000_000 + calls.len() as u64;
         let mut call = cluster.spawn(random_call(cluster.clone(), number, history.clone()));
-        let answered = async {
-            (&mut call).await;
-            true
-        };
-        let patience = async {
-            cluster.sleep(SECOND / 2).await;
-            false
-        };
-        let is_answered = future::or(answered, patience).await;
+        let is_answered = timeout(&cluster, SECOND / 2, &mut call).await.is_some();
         calls.push((!is_answered).then_some(call));
     }
     for call in calls.into_iter().flatten() {
@@ -119,9 +111,21 @@ async fn run_client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<Histor
     }
 }
 
+async fn timeout<F: Future>(
+    cluster: &Cluster<Store>,
+    limit: Duration,
+    work: F,
+) -> Option<F::Output> {
+    let expiry = async {
+        cluster.sleep(limit).await;
+        None
+    };
+    future::or(async { Some(work.await) }, expiry).await
+}
+
 async fn random_call(cluster: Cluster<Store>, number: u64, history: Rc<RefCell<History>>) {
     let server = cluster.any_server().await;
-    let key = u8::try_from(cluster.random(KEY_COUNT.into())).expect("below KEYS");
+    let key = u8::try_from(cluster.random(KEY_COUNT.into())).expect("below KEY_COUNT");
     let (value, invoked) = (format!("{number};").into_bytes(), cluster.simulation().now());
     let (command, kind) = ([&[key], &value[..]].concat(), cluster.random(5));
     let (operation, result) = match kind {
@@ -193,13 +197,9 @@ async fn assert_becomes_idle(cluster: &Cluster<Store>) {
     // Ignore joiners that were removed before they finished joining, because they keep sending discovery requests.
     let mut seekers = Vec::new();
     for node in cluster.nodes() {
-        let status = future::or(async { Some(status(cluster, node).await) }, async {
-            cluster.sleep(SECOND).await;
-            None
-        });
-        seekers.extend(
-            status.await.filter(|it| it.phase == Phase::Seeking).map(|_| cluster.address(node)),
-        );
+        let status = timeout(cluster, SECOND, status(cluster, node)).await;
+        seekers
+            .extend(status.filter(|it| it.phase == Phase::Seeking).map(|_| cluster.address(node)));
     }
     let last = Rc::new(RefCell::new(None));
     let seen = last.clone();

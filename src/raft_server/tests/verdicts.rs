@@ -94,14 +94,14 @@ fn a_machine_whose_records_come_in_any_order_passes() {
 
 #[test]
 fn each_machine_bug_is_reported_with_its_seed() {
-    for (mistake, name) in [
+    for (bug, name) in [
         (Bug::Nondeterministic, "`apply` is not deterministic"),
         (Bug::SnapshotOmitsField, "restores to another state"),
         (Bug::SnapshotSharesState, "restores to another state"),
         (Bug::CannotRestore, "could not convert slice"),
     ] {
         for (seed, faults) in [(1, Faults::default()), (2, Faults::all())] {
-            let text = panic_message(|| run_with_bug(seed, mistake, &faults));
+            let text = panic_message(|| run_with_bug(seed, bug, &faults));
             assert!(text.starts_with(&format!("seed {seed}: ")) && text.contains(name), "{text}");
         }
     }
@@ -111,11 +111,9 @@ fn each_machine_bug_is_reported_with_its_seed() {
 fn a_member_whose_state_was_changed_outside_apply_is_caught() {
     let make = || SumMachine { bug: Bug::None, nonce: 0, numbers: Rc::default(), sum: 0 };
     let cluster = Cluster::new(5, 3, make);
-    cluster
-        .block_on(async {
-            cluster.server(N2).await.read(|it| it.numbers.borrow_mut().push(1)).await
-        })
-        .unwrap();
+    let tamper =
+        async { cluster.server(N2).await.read(|it| it.numbers.borrow_mut().push(1)).await };
+    cluster.block_on(tamper).unwrap();
     let text = panic_message(|| drop(cluster.check()));
     assert!(text.starts_with("seed 5: n2 has another state"), "{text}");
     cluster.check_by(|it| it.sum);

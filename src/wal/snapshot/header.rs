@@ -38,11 +38,8 @@ pub struct SnapshotHeader {
 
 pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
     // Check the limit when writing, because the log is trimmed long before a reader would reject the snapshot.
-    assert!(
-        header.merge_position.len() <= POSITION_BYTES_MAX,
-        "a cut of {} bytes",
-        header.merge_position.len()
-    );
+    let cut_bytes = header.merge_position.len();
+    assert!(cut_bytes <= POSITION_BYTES_MAX, "a cut of {cut_bytes} bytes");
     let members = [&header.voters, &header.old_voters, &header.learners, &header.voters_next];
     let count: usize = members.iter().map(|list| list.len()).sum();
     let mut bytes = vec![0; HEADER_BYTES + (count + 2 * header.incarnations.len()) * ALIGNMENT];

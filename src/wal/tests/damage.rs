@@ -3,12 +3,28 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{Index, NodeId, Term};
 
+use super::inspect::view_log;
 use super::scenario::{G1, G2, TestLog, indices, make_entry};
 use crate::batch::{self, Batch, BatchHeader};
 use crate::{
-    BLOCK, BatchNumber, Damage, HardStateRecord, LogError, LogView, LossRecord, RecoveredGroup,
-    SegmentId, SegmentView, SnapshotMark,
+    BLOCK, BatchNumber, Damage, HardStateRecord, LogError, LossRecord, RecoveredGroup, SegmentId,
+    SnapshotMark,
 };
+
+/// Returns the indices of the group's surviving entries, and the kind of data that it lost.
+fn kept(group: &RecoveredGroup) -> (Vec<u64>, Option<u8>) {
+    (indices(group), group.loss_kind())
+}
+
+/// Returns the offset of a batch in the first segment, if each batch takes one block.
+fn batch_offset(batch: BatchNumber) -> usize {
+    usize::try_from(batch.0).expect("small") * BLOCK
+}
+
+/// Damages the header of a batch in the first segment, so that the batch's contents are unknown.
+fn damage_header(bench: &mut TestLog, batch: BatchNumber) {
+    bench.segment_file(SegmentId(0))[batch_offset(batch) + 20] ^= 1;
+}
 
 #[test]
 fn a_closing_batch_distinguishes_damage_from_a_torn_write() {
@@ -44,8 +60,7 @@ fn a_closing_batch_distinguishes_damage_from_a_torn_write() {
     let damage = Damage { segment, offset, first_batch: last_batch, last_batch, entries };
     let recovered = bench.recover();
     assert_eq!(recovered.damage, [damage]);
-    let group = &recovered.groups[&G1];
-    assert_eq!((indices(group), group.loss_kind()), (vec![1], Some(LossRecord::ENTRIES)));
+    assert_eq!(kept(&recovered.groups[&G1]), (vec![1], Some(LossRecord::ENTRIES)));
 }
 
 /// A recycled segment still holds the batches of its earlier use, with sound checksums.
@@ -66,8 +81,7 @@ fn a_damaged_final_preamble_is_not_a_torn_write() {
         while bench.log.live_segments() < 2 {
             bench.perform_writes();
             index += 1;
-            bench.stage(G1, index, &[1; 3000]);
-            bench.seal();
+            bench.seal_entry(G1, index, &[1; 3000]);
         }
         bench.perform_writes();
         let newest = bench.log.head_segment().expect("just begun");
@@ -90,18 +104,13 @@ fn a_damaged_log_is_repaired_by_appending() {
     bench.append(G1, 3, b"three");
     bench.append(G2, 2, b"another");
     bench.seal_idle();
-    // Damage the header, so that the batch's contents are unknown.
-    let block = usize::try_from(lost.0).unwrap() * BLOCK;
-    bench.segment_file(SegmentId(0))[block + 20] ^= 1;
+    damage_header(&mut bench, lost);
     let found = bench.restart();
-    let kept = |group: &RecoveredGroup| (indices(group), group.loss_kind());
     assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::VOTES)));
     assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::VOTES)));
 
-    for group in [G1, G2] {
-        let record = LossRecord { kind: LossRecord::VOTES, resume_after: Index(1) };
-        bench.log.stage_data_loss(group, record);
-    }
+    bench.stage_lost_votes(G1, Index(1));
+    bench.stage_lost_votes(G2, Index(1));
     bench.append(G1, 2, b"two");
     let found = bench.restart();
     assert_eq!(kept(&found[&G1]), (vec![1, 2], Some(LossRecord::VOTES)));
@@ -127,11 +136,8 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
         let found = bench.restart();
         let last = found[&G1].entries.last().map_or(Index::ZERO, |entry| entry.index);
         assert!(last < second_begins && found[&G1].loss_kind().is_some());
-        let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: last };
-        bench.log.stage_data_loss(G1, doubt);
-        for index in last.0 + 1..=third_begins.0 + 20 {
-            bench.append(G1, index, &[1; 3000]);
-        }
+        bench.stage_lost_votes(G1, last);
+        bench.append_each(G1, last.0 + 1..=third_begins.0 + 20, &[1; 3000]);
         bench.log.stage_loss_repaired(G1);
         bench.log.trim(G1, last);
         bench.append(G2, 1, b"");
@@ -139,10 +145,7 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
         let found = bench.restart();
         assert_eq!(found[&G1].loss_kind(), None);
         bench.log.trim(G1, Index(third_begins.0 + 20));
-        for index in 2..40 {
-            bench.append(G2, index, &[1; 3000]);
-            bench.log.trim(G2, Index(index));
-        }
+        bench.append_and_trim(G2, 2..40, 0);
         assert!(bench.log.live_segments() < 4, "{}", bench.log.live_segments());
         let state = bench.restart()[&G1].hard_state;
         assert_eq!(state, Some(HardStateRecord { term: Term(4), vote: Some(NodeId(3)) }));
@@ -155,23 +158,19 @@ fn a_data_loss_record_does_not_cover_later_damage() {
     let mut bench = TestLog::new(32);
     let mut batches: Vec<_> = (1..=3).map(|index| bench.append(G1, index, b"first")).collect();
     bench.seal_idle();
-    let header_of = |batch: BatchNumber| usize::try_from(batch.0).expect("small") * BLOCK + 20;
-    bench.segment_file(SegmentId(0))[header_of(batches[2])] ^= 1;
+    damage_header(&mut bench, batches[2]);
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
-    let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(2) };
-    bench.log.stage_data_loss(G1, doubt);
+    bench.stage_lost_votes(G1, Index(2));
     batches.push(bench.append(G1, 3, b"again"));
     bench.log.stage_loss_repaired(G1);
     bench.append(G1, 4, b"next");
     bench.seal_idle();
-    let kept = |group: &RecoveredGroup| (indices(group), group.loss_kind());
     assert_eq!(kept(&bench.recover().groups[&G1]), (vec![1, 2, 3, 4], None));
 
-    bench.segment_file(SegmentId(0))[header_of(batches[1])] ^= 1;
+    damage_header(&mut bench, batches[1]);
     let found = bench.restart();
     assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::VOTES)), "its entry 2 was there then");
-    let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(1) };
-    bench.log.stage_data_loss(G1, doubt);
+    bench.stage_lost_votes(G1, Index(1));
     bench.append(G1, 2, b"again");
     assert_eq!(kept(&bench.recover().groups[&G1]), (vec![1, 2], Some(LossRecord::VOTES)));
 }
@@ -181,23 +180,18 @@ fn a_data_loss_record_does_not_cover_later_damage() {
 #[test]
 fn a_lost_reset_is_restored_from_the_next_preamble() {
     let mut bench = TestLog::new(16);
-    for index in 1..=3 {
-        bench.append(G2, index, b"dropped");
-    }
+    bench.append_each(G2, 1..=3, b"dropped");
     let mark = SnapshotMark { index: Index(70), term: Term(1) };
     bench.log.stage_reset(G2, mark);
     let restart = bench.append(G2, 71, b"lost");
     bench.fill_segments(&mut 0, 2);
     bench.seal_idle();
-    // Damage the header, so that the batch's contents are unknown.
-    let block = usize::try_from(restart.0).expect("small") * BLOCK;
-    bench.segment_file(SegmentId(0))[block + 20] ^= 1;
+    damage_header(&mut bench, restart);
     let kept = |group: &RecoveredGroup| (group.last_reset, indices(group), group.loss_kind());
     let found = bench.restart();
     assert_eq!(kept(&found[&G2]), (Some(mark), vec![], Some(LossRecord::VOTES)));
 
-    let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(70) };
-    bench.log.stage_data_loss(G2, doubt);
+    bench.stage_lost_votes(G2, Index(70));
     bench.append(G2, 71, b"again");
     bench.log.stage_loss_repaired(G2);
     bench.append(G2, 72, b"next");
@@ -216,8 +210,7 @@ fn a_returned_group_is_active_even_if_its_reset_is_lost() {
     let back = bench.append(G2, 1, b"lost");
     bench.fill_segments(&mut 1, 2);
     bench.seal_idle();
-    let block = usize::try_from(back.0).expect("small") * BLOCK;
-    bench.segment_file(SegmentId(0))[block + 20] ^= 1;
+    damage_header(&mut bench, back);
     let group = &bench.recover().groups[&G2];
     let kept = (group.retired, group.last_reset, indices(group), group.loss_kind());
     assert_eq!(kept, (false, Some(SnapshotMark::default()), vec![], Some(LossRecord::VOTES)));
@@ -227,11 +220,7 @@ fn a_returned_group_is_active_even_if_its_reset_is_lost() {
 #[test]
 fn a_repair_survives_the_release_of_a_damaged_segment() {
     let mut bench = TestLog::new(16);
-    let mut written = Vec::new();
-    while bench.log.live_segments() < 4 {
-        let index = written.len() as u64 + 1;
-        written.push(bench.append(G1, index, &[1; 3000]));
-    }
+    bench.fill_segments(&mut 0, 4);
     bench.seal_idle();
     let segments: Vec<SegmentId> = bench.disk.files.keys().copied().collect();
     for &segment in &segments[..2] {
@@ -240,11 +229,8 @@ fn a_repair_survives_the_release_of_a_damaged_segment() {
     let found = bench.restart();
     let last = found[&G1].entries.last().map_or(Index::ZERO, |entry| entry.index);
     assert!(last > Index::ZERO && found[&G1].loss_kind().is_some());
-    let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: last };
-    bench.log.stage_data_loss(G1, doubt);
-    for index in last.0 + 1..last.0 + 30 {
-        bench.append(G1, index, b"again");
-    }
+    bench.stage_lost_votes(G1, last);
+    bench.append_each(G1, last.0 + 1..last.0 + 30, b"again");
     bench.log.stage_loss_repaired(G1);
     bench.append(G1, last.0 + 30, b"certain");
     bench.seal_idle();
@@ -264,17 +250,15 @@ fn a_discarded_damaged_batch_is_not_revived() {
     let early = bench.append(G1, 1, b"early");
     bench.append(G1, 2, b"kept");
     let given_up = bench.append(G1, 3, b"last");
-    let block = |batch: BatchNumber| usize::try_from(batch.0).expect("small") * BLOCK;
-    bench.segment_file(SegmentId(0))[block(given_up) + 64 + 40] ^= 1;
+    bench.segment_file(SegmentId(0))[batch_offset(given_up) + 64 + 40] ^= 1;
     let found = bench.restart();
     assert_eq!(indices(&found[&G1]), [1, 2]);
-    let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(2) };
-    bench.log.stage_data_loss(G1, doubt);
+    bench.stage_lost_votes(G1, Index(2));
     bench.append(G1, 3, b"again");
     bench.append(G1, 4, b"next");
     bench.seal_idle();
 
-    bench.segment_file(SegmentId(0))[block(early) + 20] ^= 1;
+    damage_header(&mut bench, early);
     let recovered = bench.recover();
     let lost: Vec<_> = recovered.damage.iter().map(|it| (it.first_batch, it.last_batch)).collect();
     assert_eq!(lost, [(early, early)]);
@@ -285,12 +269,8 @@ fn a_discarded_damaged_batch_is_not_revived() {
 #[test]
 fn a_data_loss_record_outlives_its_segment() {
     let mut bench = TestLog::new(16);
-    let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(0) };
-    bench.log.stage_data_loss(G1, doubt);
-    for index in 1..60 {
-        bench.append(G2, index, &[1; 3000]);
-        bench.log.trim(G2, Index(index));
-    }
+    bench.stage_lost_votes(G1, Index(0));
+    bench.append_and_trim(G2, 1..60, 0);
     assert_eq!(bench.restart()[&G1].loss_kind(), Some(LossRecord::VOTES));
 }
 
@@ -298,9 +278,7 @@ fn a_data_loss_record_outlives_its_segment() {
 fn every_damaged_byte_is_detected_or_harmless() {
     let mut bench = TestLog::new(8);
     bench.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(1)) });
-    for index in 1..8 {
-        bench.append(G1, index, &[3; 700]);
-    }
+    bench.append_each(G1, 1..8, &[3; 700]);
     bench.seal_idle();
     assert!(bench.log.live_segments() > 1);
     let good = bench.recover().groups;
@@ -338,11 +316,7 @@ fn every_damaged_byte_is_detected_or_harmless() {
 
 /// Recovers `G2` with the payload of batch `copies` damaged, and then undoes the damage.
 fn with_damaged_copies(bench: &mut TestLog, copies: BatchNumber) -> RecoveredGroup {
-    let segments: Vec<SegmentId> = bench.disk.files.keys().copied().collect();
-    let mut view = LogView::default();
-    for segment in segments {
-        view.push(SegmentView::parse(segment, bench.segment_file(segment)));
-    }
+    let view = view_log(&bench.disk);
     let (segment, batch) =
         view.batches().find(|(_, batch)| batch.number == copies).expect("it was written");
     let table = 64 + 40 * batch.records.len();
@@ -364,13 +338,11 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     let mut index = 0;
     let copies = |bench: &mut TestLog| {
         (1..=3).for_each(|index| bench.log.stage_copy(G2, make_entry(index, b"kept")));
-        let number = bench.seal();
-        bench.perform_writes();
+        let number = bench.flush();
         bench.seal_idle();
         number
     };
     let second_begins = bench.fill_segments(&mut index, 2);
-    let kept = |group: &RecoveredGroup| (indices(group), group.loss_kind());
     let first = copies(&mut bench);
     let found = with_damaged_copies(&mut bench, first);
     assert_eq!(kept(&found), (vec![1, 2, 3], None), "the originals are there");

@@ -18,9 +18,7 @@ fn log_with_end_mark() -> (TestLog, u64) {
     let (mut bench, mut index) = (TestLog::new(16), 0);
     bench.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(3)) });
     bench.fill_segments(&mut index, 2);
-    for index in index + 1..=index + 3 {
-        bench.append(G1, index, b"late");
-    }
+    bench.append_each(G1, index + 1..=index + 3, b"late");
     bench.seal_idle();
     write_end_mark(&mut bench);
     (bench, index + 3)
@@ -31,8 +29,7 @@ fn begin_repair(bench: &mut TestLog) -> u64 {
     let found = bench.restart();
     assert_eq!(found[&G1].loss_kind(), Some(LossRecord::VOTES));
     let left = indices(&found[&G1]).len() as u64;
-    let doubt = LossRecord { kind: LossRecord::VOTES, resume_after: Index(left) };
-    bench.log.stage_data_loss(G1, doubt);
+    bench.stage_lost_votes(G1, Index(left));
     bench.seal();
     left
 }
@@ -40,9 +37,7 @@ fn begin_repair(bench: &mut TestLog) -> u64 {
 fn assert_is_repaired(bench: &mut TestLog, last: u64) {
     let left = begin_repair(bench);
     assert!(left < last, "nothing was lost");
-    for index in left + 1..=last {
-        bench.append(G1, index, b"again");
-    }
+    bench.append_each(G1, left + 1..=last, b"again");
     bench.log.stage_loss_repaired(G1);
     bench.append(G1, last + 1, b"certain");
     write_end_mark(bench);
@@ -109,10 +104,7 @@ fn neither_a_lost_closing_batch_nor_an_old_mark_is_damage() {
     bench.segment_file(SegmentId(1))[6 * BLOCK..].fill(0);
     assert_eq!(bench.restart()[&G1].loss_kind(), None);
     // Simulate an older program that recycles every segment without updating the end mark.
-    for index in last + 1..last + 80 {
-        bench.append(G1, index, &[1; 3000]);
-        bench.log.trim(G1, Index(index));
-    }
+    bench.append_and_trim(G1, last + 1..last + 80, 0);
     assert!(bench.recover().damage.is_empty());
 }
 

@@ -4,18 +4,17 @@ use expect_test::expect_file;
 use sunstar_base::hex_dump;
 use sunstar_base::{Bytes, ClusterId, GroupId, Incarnation, Index, NodeId, Term, WallTime};
 
-use crate::testing::{Disk, test_config};
-use crate::{BLOCK, EntryRecord, HardStateRecord, Log, SegmentId, SnapshotMark, Superblock};
+use super::scenario::TestLog;
+use crate::testing::Disk;
+use crate::{BLOCK, EntryRecord, HardStateRecord, SegmentId, SnapshotMark, Superblock};
 
 #[test]
 fn the_log_matches_its_golden_file() {
-    let config = test_config(8);
-    let (mut log, mut disk, mut writes) = (Log::new(config), Disk::default(), Vec::new());
-    disk.create_segments(&mut log, config.segment_bytes);
+    let mut bench = TestLog::new(8);
     let vote = Some(NodeId(3));
-    log.stage_reset(GroupId(6), SnapshotMark { index: Index(0x50), term: Term(8) });
+    bench.log.stage_reset(GroupId(6), SnapshotMark { index: Index(0x50), term: Term(8) });
     let hard_state = HardStateRecord { term: Term(9), vote };
-    log.stage_hard_state(GroupId(7), hard_state);
+    bench.log.stage_hard_state(GroupId(7), hard_state);
     let entry = |index, payload| EntryRecord {
         term: Term(9),
         index: Index(index),
@@ -25,19 +24,17 @@ fn the_log_matches_its_golden_file() {
     };
     let entries = [entry(0x1234, b"first payload "), entry(0x1235, b"second")];
     for entry in entries.clone() {
-        log.stage_entry(GroupId(7), entry);
+        bench.log.stage_entry(GroupId(7), entry);
     }
-    log.stage_copy(GroupId(7), entries[0].clone());
-    log.seal_batch(&mut writes).expect("a segment is ready");
-    disk.perform_writes(&mut log, &mut writes);
-    log.seal_closing_batch(&mut writes).expect("the window is open");
-    disk.perform_writes(&mut log, &mut writes);
-    let written = &disk.files[&SegmentId(0)];
+    bench.log.stage_copy(GroupId(7), entries[0].clone());
+    bench.flush();
+    bench.seal_idle();
+    let written = &bench.disk.files[&SegmentId(0)];
     expect_file!["../../../schema/log.hex"].assert_eq(&hex_dump::of(written));
 
     let file = hex_dump::bytes(include_str!("../../../schema/log.hex"), written.len());
     let disk = Disk { files: [(SegmentId(0), file)].into(), ..Disk::default() };
-    let recovered = disk.recover(&config).expect("undamaged");
+    let recovered = disk.recover(&bench.config).expect("undamaged");
     assert_eq!(recovered.groups[&GroupId(7)].entries, entries);
     assert_eq!(recovered.groups[&GroupId(7)].hard_state, Some(hard_state));
     assert_eq!(recovered.groups[&GroupId(6)].last_reset.map(|mark| mark.index), Some(Index(0x50)));

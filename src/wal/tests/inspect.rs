@@ -1,14 +1,13 @@
 //! Tests the inspection of intact and damaged logs.
 
-use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
+use sunstar_base::{Index, NodeId, Term, WallTime};
 
+use super::scenario::{G1, make_entry};
 use crate::testing::{Disk, test_config};
 use crate::{
     BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogError, LogView, SegmentId,
     SegmentView,
 };
-
-const G1: GroupId = GroupId(1);
 
 /// Returns a disk with a preamble and three one-entry batches, each durable before the next was sealed.
 fn sample_disk() -> Disk {
@@ -17,23 +16,17 @@ fn sample_disk() -> Disk {
     disk.create_segments(&mut log, config.segment_bytes);
     log.stage_hard_state(G1, HardStateRecord { term: Term(4), vote: Some(NodeId(2)) });
     for index in 1..=3 {
-        log.stage_entry(
-            G1,
-            EntryRecord {
-                term: Term(4),
-                index: Index(index),
-                timestamp: WallTime(index * 10),
-                kind: 0,
-                payload: Bytes::copy_of(b"payload"),
-            },
-        );
+        let timestamp = WallTime(index * 10);
+        let entry =
+            EntryRecord { term: Term(4), timestamp, kind: 0, ..make_entry(index, b"payload") };
+        log.stage_entry(G1, entry);
         log.seal_batch(&mut writes).expect("a segment is ready");
         disk.perform_writes(&mut log, &mut writes);
     }
     disk
 }
 
-fn view_log(disk: &Disk) -> LogView {
+pub(super) fn view_log(disk: &Disk) -> LogView {
     let mut view = LogView::default();
     for (&segment, bytes) in &disk.files {
         view.push(SegmentView::parse(segment, bytes));

@@ -102,6 +102,14 @@ impl ModelTest {
         world
     }
 
+    /// Runs `steps` random operations on a new log, and makes all its records durable.
+    fn flushed_after(seed: u64, steps: usize) -> Self {
+        let mut world = Self::new(seed);
+        (0..steps).for_each(|_| world.step());
+        world.flush_all();
+        world
+    }
+
     fn create_segments(&mut self) {
         self.disk.create_segments(&mut self.log, self.config.segment_bytes);
         assert!(self.disk.files.len() <= FILES_MAX, "segments are not recycled");
@@ -262,10 +270,9 @@ impl ModelTest {
     fn trim(&mut self) {
         let mut groups = vec![self.any_group()];
         if self.rng.bool() {
-            groups.clear();
             let mut holders = Vec::new();
             self.log.groups_pinning_oldest(&mut holders);
-            groups.extend(holders.iter().map(|holder| holder.group));
+            groups = holders.iter().map(|holder| holder.group).collect();
         }
         for group in groups {
             if let Some(index) = self.committed_index(group) {
@@ -398,11 +405,7 @@ impl ModelTest {
 fn the_log_matches_the_model_after_every_crash() {
     let mut entries_read = 0;
     for seed in 0..60 {
-        let mut world = ModelTest::new(seed);
-        for _ in 0..1500 {
-            world.step();
-        }
-        world.flush_all();
+        let mut world = ModelTest::flushed_after(seed, 1500);
         world.restart();
         entries_read += world.entries_read;
     }
@@ -426,11 +429,7 @@ fn a_new_log_matches_the_model_after_early_crashes() {
 #[test]
 fn a_rebuilt_log_matches_the_model() {
     for seed in 200..220 {
-        let mut world = ModelTest::new(seed);
-        for _ in 0..1000 {
-            world.step();
-        }
-        world.flush_all();
+        let mut world = ModelTest::flushed_after(seed, 1000);
         let found = world.disk.recover(&world.config).expect("nothing was damaged").groups;
         let config = test_config(world.rng.u64(16..64));
         let anew = build_log(config, &found).recover(&config).expect("an undamaged log").groups;
@@ -442,11 +441,7 @@ fn a_rebuilt_log_matches_the_model() {
 #[test]
 fn damage_to_a_flushed_log_is_harmless_or_reported() {
     for seed in 100..110 {
-        let mut world = ModelTest::new(seed);
-        for _ in 0..600 {
-            world.step();
-        }
-        world.flush_all();
+        let mut world = ModelTest::flushed_after(seed, 600);
         let (mut reported, mut harmless) = (0, 0);
         for _ in 0..300 {
             let mut disk = world.disk.clone();

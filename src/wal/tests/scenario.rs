@@ -1,5 +1,7 @@
 //! Scenario tests, each for one rule of the log.
 
+use std::ops::Range;
+
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use crate::testing::{Disk, test_config};
@@ -28,6 +30,11 @@ impl TestLog {
         bench
     }
 
+    /// Resumes the log that was recovered from `disk`, without creating segments.
+    pub(super) fn resume(config: LogConfig, disk: Disk, recovered: Recovered) -> Self {
+        Self { config, log: Log::resume(config, recovered.state), disk, writes: Vec::new() }
+    }
+
     pub(super) fn create_segments(&mut self) {
         self.disk.create_segments(&mut self.log, self.config.segment_bytes);
     }
@@ -48,12 +55,52 @@ impl TestLog {
         self.disk.perform_writes(&mut self.log, &mut self.writes);
     }
 
-    /// Durably writes one entry in its own batch.
-    pub(super) fn append(&mut self, group: GroupId, index: u64, payload: &[u8]) -> BatchNumber {
+    /// Stages one entry and seals its batch, without writing it.
+    pub(super) fn seal_entry(&mut self, group: GroupId, index: u64, payload: &[u8]) {
         self.stage(group, index, payload);
+        self.seal();
+    }
+
+    /// Seals one batch and makes it durable.
+    pub(super) fn flush(&mut self) -> BatchNumber {
         let number = self.seal();
         self.perform_writes();
         number
+    }
+
+    /// Durably writes one entry in its own batch.
+    pub(super) fn append(&mut self, group: GroupId, index: u64, payload: &[u8]) -> BatchNumber {
+        self.stage(group, index, payload);
+        self.flush()
+    }
+
+    pub(super) fn append_each(
+        &mut self,
+        group: GroupId,
+        indices: impl Iterator<Item = u64>,
+        payload: &[u8],
+    ) {
+        for index in indices {
+            self.append(group, index, payload);
+        }
+    }
+
+    /// Appends one-block entries, and after each trims all but the last `kept` of them.
+    pub(super) fn append_and_trim(&mut self, group: GroupId, indices: Range<u64>, kept: u64) {
+        for index in indices {
+            self.append(group, index, &[1; 3000]);
+            self.log.trim(group, Index(index - kept));
+        }
+    }
+
+    pub(super) fn stage_lost_votes(&mut self, group: GroupId, resume_after: Index) {
+        self.log.stage_data_loss(group, LossRecord { kind: LossRecord::VOTES, resume_after });
+    }
+
+    /// Simulates a power loss in which only the last pending write reaches the disk.
+    fn lose_all_but_last_write(&mut self) {
+        self.disk.apply(self.writes.last().expect("a write is pending"), |_| true);
+        self.writes.clear();
     }
 
     /// Writes entries of `G1` after `index` until `segments` segments are in use. Returns the last index.
@@ -133,9 +180,7 @@ fn written_records_are_recovered() {
 #[test]
 fn an_entry_replaces_everything_from_its_index_on() {
     let mut bench = TestLog::new(16);
-    for index in 1..=5 {
-        bench.append(G1, index, b"old");
-    }
+    bench.append_each(G1, 1..=5, b"old");
     bench.append(G1, 3, b"new");
     let groups = bench.restart();
     assert_eq!(indices(&groups[&G1]), [1, 2, 3]);
@@ -150,9 +195,7 @@ fn a_reset_drops_what_came_before_and_nothing_after() {
     bench.append(G1, 1, b"gone");
     let mark = SnapshotMark { index: Index(70), term: Term(3) };
     bench.log.stage_reset(G1, mark);
-    bench.stage(G1, 71, b"kept");
-    bench.seal();
-    bench.perform_writes();
+    bench.append(G1, 71, b"kept");
     let groups = bench.restart();
     assert_eq!((groups[&G1].last_reset, indices(&groups[&G1])), (Some(mark), vec![71]));
 }
@@ -164,12 +207,8 @@ fn a_preamble_repeats_what_a_recycled_segment_held() {
     let mark = SnapshotMark { index: Index(4), term: Term(3) };
     bench.log.stage_hard_state(G1, state);
     bench.log.stage_reset(G1, mark);
-    bench.seal();
-    bench.perform_writes();
-    for index in 5..200 {
-        bench.append(G1, index, &[1; 3000]);
-        bench.log.trim(G1, Index(index - 1));
-    }
+    bench.flush();
+    bench.append_and_trim(G1, 5..200, 1);
     assert!(bench.disk.files.len() <= 4, "{} files", bench.disk.files.len());
     let groups = bench.restart();
     assert_eq!((groups[&G1].hard_state, groups[&G1].last_reset), (Some(state), Some(mark)));
@@ -194,13 +233,9 @@ fn a_retired_group_keeps_only_its_hard_state() {
     bench.append(G1, 1, b"gone");
     bench.log.trim(G1, Index(1));
     bench.log.stage_retirement(G1);
-    for index in 1..200 {
-        bench.append(G2, index, &[1; 3000]);
-        bench.log.trim(G2, Index(index - 1));
-    }
+    bench.append_and_trim(G2, 1..200, 1);
     // The group's acknowledged entries are dropped too, so it is marked as having lost entries.
-    let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
-    let data_loss = Some(forgotten);
+    let data_loss = Some(LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) });
     let hard_state = Some(state);
     let expected =
         RecoveredGroup { hard_state, data_loss, retired: true, ..RecoveredGroup::default() };
@@ -209,10 +244,7 @@ fn a_retired_group_keeps_only_its_hard_state() {
     let mark = SnapshotMark::default();
     bench.log.stage_reset(G1, mark);
     bench.append(G1, 1, b"back");
-    for index in 200..400 {
-        bench.append(G2, index, &[1; 3000]);
-        bench.log.trim(G2, Index(index - 1));
-    }
+    bench.append_and_trim(G2, 200..400, 1);
     let entries = vec![make_entry(1, b"back")];
     let last_reset = Some(mark);
     let expected =
@@ -227,9 +259,7 @@ fn a_retired_group_keeps_only_its_hard_state() {
 fn one_group_keeps_the_oldest_segment_and_is_named() {
     let mut bench = TestLog::new(16);
     bench.append(G2, 1, b"lagging");
-    for index in 1..100 {
-        bench.append(G1, index, &[1; 3000]);
-    }
+    bench.append_each(G1, 1..100, &[1; 3000]);
     bench.log.trim(G1, Index(99));
     let segments = bench.log.live_segments();
     assert!(segments > 5, "{segments}");
@@ -253,8 +283,7 @@ fn rewrite_oldest_entries(bench: &mut TestLog) {
         from = stretch.last_batch().next();
         bench.log.end_read(&stretch);
     }
-    bench.seal();
-    bench.perform_writes();
+    bench.flush();
 }
 
 #[test]
@@ -313,8 +342,7 @@ fn a_copy_of_an_entry_dropped_by_a_reset_is_ignored() {
     bench.stage(G1, 6, b"kept");
     bench.log.stage_copy(G1, make_entry(1, b"dropped"));
     bench.log.stage_copy(G1, make_entry(5, b"dropped"));
-    bench.seal();
-    bench.perform_writes();
+    bench.flush();
     assert_eq!(bench.log.first_stored_index(G1), Some(Index(6)));
     assert_eq!(indices(&bench.restart()[&G1]), [6]);
 }
@@ -322,14 +350,10 @@ fn a_copy_of_an_entry_dropped_by_a_reset_is_ignored() {
 #[test]
 fn entries_are_read_back_only_while_their_segment_stays() {
     let mut bench = TestLog::new(16);
-    for index in 1..=4 {
-        bench.append(G1, index, &[1; 3000]);
-    }
+    bench.append_each(G1, 1..=4, &[1; 3000]);
     let stretch = bench.log.begin_read(G1, Index(2), 8192).expect("it is there");
     assert_eq!(stretch.length, 2 * BLOCK, "two batches of a block");
-    for index in 5..100 {
-        bench.append(G1, index, &[1; 3000]);
-    }
+    bench.append_each(G1, 5..100, &[1; 3000]);
     bench.log.trim(G1, Index(99));
     assert!(bench.log.live_segments() > 5, "the read keeps it, and with it all that follow");
     let start = usize::try_from(stretch.offset).expect("small");
@@ -353,8 +377,7 @@ fn entries_are_read_back_only_while_their_segment_stays() {
 fn what_is_not_durable_is_not_read_back() {
     let mut bench = TestLog::new(16);
     bench.append(G1, 1, b"durable");
-    bench.stage(G1, 2, b"on its way");
-    bench.seal();
+    bench.seal_entry(G1, 2, b"on its way");
     let stretch = bench.log.begin_read(G1, Index(1), usize::MAX).expect("durable");
     assert_eq!(stretch.length, BLOCK, "the batch that is durable");
     bench.log.end_read(&stretch);
@@ -365,14 +388,9 @@ fn what_is_not_durable_is_not_read_back() {
 fn batches_after_a_torn_write_are_never_recovered() {
     let mut bench = TestLog::new(16);
     bench.append(G1, 1, b"one");
-    bench.stage(G1, 2, b"lost");
-    bench.seal();
-    bench.stage(G1, 3, b"arrived");
-    bench.seal();
-    bench.writes.remove(0);
-    let arrived = bench.writes.pop().expect("two were issued");
-    bench.disk.pending_writes.push(arrived);
-    bench.disk.lose_power(|| true);
+    bench.seal_entry(G1, 2, b"lost");
+    bench.seal_entry(G1, 3, b"arrived");
+    bench.lose_all_but_last_write();
     assert!(bench.recover().torn_bytes > 0);
     assert_eq!(indices(&bench.restart()[&G1]), [1]);
 
@@ -380,8 +398,7 @@ fn batches_after_a_torn_write_are_never_recovered() {
     bench.append(G1, 2, b"lost");
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
     bench.append(G1, 3, b"new");
-    let groups = bench.restart();
-    assert_eq!(groups[&G1].entries[2], make_entry(3, b"new"));
+    assert_eq!(bench.restart()[&G1].entries[2], make_entry(3, b"new"));
 }
 
 #[test]
@@ -390,13 +407,9 @@ fn refilling_a_hole_identically_does_not_revive_later_batches() {
     let mut bench = TestLog::new(16);
     bench.append(G1, 1, b"one");
     bench.seal_idle();
-    bench.stage(G1, 2, b"same");
-    bench.seal();
-    bench.stage(G1, 3, b"stale");
-    bench.seal();
-    let stale = bench.writes.pop().expect("two were issued");
-    bench.disk.pending_writes.push(stale);
-    bench.disk.lose_power(|| true);
+    bench.seal_entry(G1, 2, b"same");
+    bench.seal_entry(G1, 3, b"stale");
+    bench.lose_all_but_last_write();
     bench.restart();
     bench.append(G1, 2, b"same");
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
@@ -410,8 +423,7 @@ fn many_staged_records_are_split_into_ordered_batches() {
     }
     let mut batches = 0;
     while bench.log.has_staged() {
-        bench.seal();
-        bench.perform_writes();
+        bench.flush();
         batches += 1;
     }
     assert!((5..=8).contains(&batches), "{batches}");
@@ -432,8 +444,7 @@ fn one_entry_may_be_larger_than_a_batch() {
 #[should_panic(expected = "do not fit an empty segment")]
 fn an_entry_larger_than_a_segment_is_a_bug() {
     let mut bench = TestLog::new(16);
-    bench.stage(G1, 1, &vec![7; 16 * BLOCK]);
-    bench.seal();
+    bench.seal_entry(G1, 1, &vec![7; 16 * BLOCK]);
 }
 
 #[test]
@@ -441,8 +452,7 @@ fn an_entry_larger_than_a_segment_is_a_bug() {
 fn a_gap_between_entries_is_a_bug() {
     let mut bench = TestLog::new(16);
     bench.stage(G1, 1, b"");
-    bench.stage(G1, 3, b"");
-    bench.seal();
+    bench.seal_entry(G1, 3, b"");
 }
 
 #[test]
@@ -501,8 +511,7 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
     let mut index = 0;
     while bench.log.live_segments() < 2 {
         index += 1;
-        bench.stage(G1, index, &[1; 3000]);
-        bench.seal();
+        bench.seal_entry(G1, index, &[1; 3000]);
         if bench.log.live_segments() < 2 {
             bench.perform_writes();
         }
@@ -510,23 +519,19 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
     assert_eq!(bench.writes.len(), 2, "the head of the segment, and the batch");
     for keep in [0, 1] {
         let mut torn = bench.disk.clone();
-        let write = &bench.writes[keep];
-        torn.pending_writes.push(write.clone());
-        torn.lose_power(|| true);
+        torn.apply(&bench.writes[keep], |_| true);
         let recovered = torn.recover(&bench.config).expect("nothing was acknowledged there");
         let last = recovered.groups[&G1].entries.last().map(|entry| entry.index.0);
         assert_eq!(last, Some(index - 1));
 
-        let mut log = Log::resume(bench.config, recovered.state);
-        let mut writes = Vec::new();
+        let mut resumed = TestLog::resume(bench.config, torn, recovered);
         for index in index..index + 30 {
-            log.stage_entry(G1, make_entry(index, &[2; 3000]));
-            log.seal_batch(&mut writes).expect("a segment is ready");
-            torn.perform_writes(&mut log, &mut writes);
-            torn.create_segments(&mut log, bench.config.segment_bytes);
+            resumed.stage(G1, index, &[2; 3000]);
+            resumed.log.seal_batch(&mut resumed.writes).expect("a segment is ready");
+            resumed.perform_writes();
+            resumed.create_segments();
         }
-        let recovered = torn.recover(&bench.config).expect("an undamaged log");
-        let found = indices(&recovered.groups[&G1]);
+        let found = indices(&resumed.recover().groups[&G1]);
         assert_eq!(found, (1..index + 30).collect::<Vec<_>>());
     }
 }
@@ -538,8 +543,7 @@ fn a_log_whose_first_segment_never_arrived_is_empty() {
     let mut index = 0;
     while bench.log.live_segments() < 2 {
         index += 1;
-        bench.stage(G1, index, &[1; 3000]);
-        bench.seal();
+        bench.seal_entry(G1, index, &[1; 3000]);
     }
     let [.., head, batch] = &bench.writes[..] else { panic!("two segments were begun") };
     let mut header = head.clone();
@@ -551,13 +555,9 @@ fn a_log_whose_first_segment_never_arrived_is_empty() {
         let recovered = disk.recover(&bench.config).expect("nothing was acknowledged");
         assert!(recovered.groups.is_empty());
 
-        let mut log = Log::resume(bench.config, recovered.state);
-        let mut writes = Vec::new();
-        log.stage_entry(G1, make_entry(1, b"anew"));
-        log.seal_batch(&mut writes).expect("there are segments");
-        disk.perform_writes(&mut log, &mut writes);
-        let recovered = disk.recover(&bench.config).expect("an undamaged log");
-        assert_eq!(recovered.groups[&G1].entries, [make_entry(1, b"anew")]);
+        let mut resumed = TestLog::resume(bench.config, disk, recovered);
+        resumed.append(G1, 1, b"anew");
+        assert_eq!(resumed.recover().groups[&G1].entries, [make_entry(1, b"anew")]);
     }
 }
 
@@ -594,8 +594,7 @@ fn a_lost_header_of_the_newest_segment_is_detected() {
 #[test]
 fn a_log_of_nothing_but_headers_is_refused() {
     let mut bench = TestLog::new(16);
-    let mut index = 0;
-    bench.fill_segments(&mut index, 3);
+    bench.fill_segments(&mut 0, 3);
     bench.disk.files.values_mut().for_each(|file| file[BLOCK..].fill(0));
     let error = bench.disk.recover(&bench.config).expect_err("all of it is gone");
     assert_eq!(error, LogError::MissingSegment { start: BatchNumber(1) });
@@ -606,9 +605,7 @@ fn a_log_of_nothing_but_headers_is_refused() {
 #[test]
 fn a_missing_segment_file_is_detected() {
     let mut bench = TestLog::new(16);
-    for index in 1..60 {
-        bench.append(G1, index, &[1; 3000]);
-    }
+    bench.append_each(G1, 1..60, &[1; 3000]);
     bench.seal_idle();
     let segments = bench.log.live_segments();
     assert!(segments > 3);
@@ -669,14 +666,10 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
     bench.log.trim(G1, Index(index));
     assert_eq!(bench.log.live_segments(), 1);
     for index in index + 1..=index + 2 {
-        bench.stage(G1, index, b"");
-        bench.seal();
+        bench.seal_entry(G1, index, b"");
     }
-    bench.disk.pending_writes.extend(bench.writes.pop());
-    bench.disk.lose_power(|| true);
+    bench.lose_all_but_last_write();
     bench.disk.files.remove(&SegmentId(2)).expect("the spare");
-
-    bench.writes.clear();
 
     let mut log = Log::resume(bench.config, bench.recover().state);
     let mut wanted = Vec::new();

@@ -1,19 +1,16 @@
 //! Tests that a rebuilt log has the same contents as the logs it was built from.
 
-use std::collections::BTreeMap;
-
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
+use super::scenario::{RecoveredGroups, TestLog};
 use crate::testing::{Disk, test_config};
 use crate::{
-    BLOCK, BuildStep, EntryRecord, HardStateRecord, Log, LogBuilder, LogConfig, LogError,
-    LossRecord, RecoveredGroup, SEGMENT_BYTES_MIN, SegmentId, SnapshotMark,
+    BLOCK, BuildStep, EntryRecord, HardStateRecord, LogBuilder, LogConfig, LogError, LossRecord,
+    RecoveredGroup, SEGMENT_BYTES_MIN, SegmentId, SnapshotMark,
 };
 
-type Groups = BTreeMap<GroupId, RecoveredGroup>;
-
-pub(super) fn build_log(config: LogConfig, groups: &Groups) -> Disk {
+pub(super) fn build_log(config: LogConfig, groups: &RecoveredGroups) -> Disk {
     let mut disk = Disk::default();
     for step in LogBuilder::new(config, groups.clone()) {
         match step {
@@ -21,10 +18,7 @@ pub(super) fn build_log(config: LogConfig, groups: &Groups) -> Disk {
                 let bytes = vec![0; usize::try_from(config.segment_bytes).unwrap()];
                 assert!(disk.files.insert(segment, bytes).is_none(), "{segment} exists");
             }
-            BuildStep::Write(write) => {
-                disk.pending_writes.push(write);
-                disk.complete(0);
-            }
+            BuildStep::Write(write) => disk.apply(&write, |_| true),
         }
     }
     disk
@@ -36,25 +30,22 @@ fn make_entry(index: u64, bytes: usize) -> EntryRecord {
 }
 
 /// Returns sample groups that cover every state that recovery can produce.
-fn sample_groups() -> Groups {
+fn sample_groups() -> RecoveredGroups {
     let hard_state = Some(HardStateRecord { term: Term(9), vote: Some(NodeId(3)) });
     let reset = |index| Some(SnapshotMark { index: Index(index), term: Term(4) });
     let entries = |range: std::ops::RangeInclusive<u64>, bytes| {
         range.map(|index| make_entry(index, bytes)).collect::<Vec<_>>()
     };
-    let doubt = |retired: bool| {
-        let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
-        retired.then_some(forgotten)
-    };
-    let found = |hard_state, reset, retired, entries| RecoveredGroup {
+    let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
+    let found = |hard_state, last_reset, retired: bool, entries| RecoveredGroup {
         hard_state,
-        last_reset: reset,
-        data_loss: doubt(retired),
+        last_reset,
+        data_loss: retired.then_some(forgotten),
         retired,
         entries,
         ..RecoveredGroup::default()
     };
-    [
+    let groups = [
         found(None, None, false, entries(1..=3, 10)),
         found(hard_state, None, false, vec![]),
         found(hard_state, reset(70), false, entries(71..=90, 3_000)),
@@ -62,11 +53,8 @@ fn sample_groups() -> Groups {
         found(None, reset(0), false, vec![]),
         found(hard_state, None, true, vec![]),
         found(None, None, false, entries(800..=900, 700)),
-    ]
-    .into_iter()
-    .enumerate()
-    .map(|(number, found)| (GroupId(u32::try_from(number).unwrap()), found))
-    .collect()
+    ];
+    (0..).map(GroupId).zip(groups).collect()
 }
 
 #[test]
@@ -78,21 +66,19 @@ fn rebuilding_preserves_groups_for_any_segment_size() {
         assert_eq!(recovered.groups, sample_groups(), "{blocks} blocks a segment");
         assert_eq!(recovered.torn_bytes, 0);
 
-        let mut log = Log::resume(config, recovered.state);
-        assert!(!log.needs_closing_batch(), "nothing is in doubt");
-        let (mut disk, mut writes) = (disk, Vec::new());
-        disk.create_segments(&mut log, config.segment_bytes);
-        log.stage_entry(GroupId(3), make_entry(152, 5));
-        log.seal_batch(&mut writes).expect("a segment is ready");
-        disk.perform_writes(&mut log, &mut writes);
-        let groups = disk.recover(&config).expect("an undamaged log").groups;
+        let mut bench = TestLog::resume(config, disk, recovered);
+        assert!(!bench.log.needs_closing_batch(), "nothing is in doubt");
+        bench.create_segments();
+        bench.log.stage_entry(GroupId(3), make_entry(152, 5));
+        bench.flush();
+        let groups = bench.recover().groups;
         assert_eq!(groups[&GroupId(3)].entries.last(), Some(&make_entry(152, 5)), "it goes on");
     }
 }
 
 #[test]
 fn building_a_log_without_groups_creates_no_files() {
-    assert!(build_log(test_config(16), &Groups::new()).files.is_empty());
+    assert!(build_log(test_config(16), &RecoveredGroups::new()).files.is_empty());
 }
 
 #[test]
@@ -124,7 +110,8 @@ fn the_longest_entry_fits_the_smallest_segment_beside_very_many_groups() {
     let config = test_config(SEGMENT_BYTES_MIN / BLOCK as u64);
     // A group that has left takes three records in every preamble: hard state, retirement and `LossRecord`.
     let left = sample_groups().into_values().find(|found| found.retired).unwrap();
-    let mut groups: Groups = (0..100_000).map(|number| (GroupId(number), left.clone())).collect();
+    let mut groups: RecoveredGroups =
+        (0..100_000).map(|number| (GroupId(number), left.clone())).collect();
     let entries = vec![make_entry(1, PEER_FRAME_BODY_MAX), make_entry(2, PEER_FRAME_BODY_MAX)];
     groups.insert(GroupId(100_000), RecoveredGroup { entries, ..RecoveredGroup::default() });
     let writes = LogBuilder::new(config, groups).filter_map(|step| match step {

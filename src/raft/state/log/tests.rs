@@ -5,10 +5,13 @@ use crate::EntryKind;
 
 /// A log after a snapshot at `base`, with entries of these terms.
 fn log_with_terms(base: u64, terms: &[u64]) -> Log {
-    let term = Term(terms.first().copied().unwrap_or(1).min(1));
-    let snapshot = SnapshotMeta { index: Index(base), term, ..SnapshotMeta::default() };
+    let snapshot = snapshot_at(base, terms.first().copied().unwrap_or(1).min(1));
     let entries = (1..).zip(terms).map(|(offset, &term)| entry(base + offset, term, "x"));
     Log::new(snapshot, entries.collect())
+}
+
+fn snapshot_at(index: u64, term: u64) -> SnapshotMeta {
+    SnapshotMeta { index: Index(index), term: Term(term), ..SnapshotMeta::default() }
 }
 
 fn entry(index: u64, term: u64, payload: &str) -> Entry {
@@ -119,27 +122,24 @@ fn apply_to(log: &mut Log, index: u64) {
 fn compaction_keeps_the_requested_entries() {
     let mut log = log_with_terms(0, &[1, 1, 2, 2]);
     apply_to(&mut log, 3);
-    let snapshot = SnapshotMeta { index: Index(3), term: Term(2), ..SnapshotMeta::default() };
-    log.compact(snapshot.clone(), Index(2));
+    log.compact(snapshot_at(3, 2), Index(2));
     assert_eq!((log.base_index(), log.term_at(Index(1))), (Index(1), Some(Term(1))));
     // Compacting again at an earlier index restores no entries.
-    log.compact(snapshot, Index(1));
+    log.compact(snapshot_at(3, 2), Index(1));
     assert_eq!((log.base_index(), log.last_index()), (Index(1), Index(4)));
     log.check_invariants();
 }
 
 #[test]
 fn restore_keeps_later_entries_only_if_the_log_matches() {
-    let at =
-        |index, term| SnapshotMeta { index: Index(index), term: Term(term), ..Default::default() };
     let mut matching = log_with_terms(0, &[1, 2, 2]);
-    matching.restore(at(2, 2));
+    matching.restore(snapshot_at(2, 2));
     assert_eq!((matching.first_index(), matching.last_index()), (Index(3), Index(3)));
     let mut conflicting = log_with_terms(0, &[1, 2, 2]);
-    conflicting.restore(at(2, 3));
+    conflicting.restore(snapshot_at(2, 3));
     assert_eq!((conflicting.last_index(), conflicting.last_term()), (Index(2), Term(3)));
     let mut beyond = log_with_terms(0, &[1, 2, 2]);
-    beyond.restore(at(7, 3));
+    beyond.restore(snapshot_at(7, 3));
     assert_eq!((beyond.first_index(), beyond.commit_index()), (Index(8), Index(7)));
     beyond.check_invariants();
 }
@@ -158,6 +158,5 @@ fn a_snapshot_covers_only_what_is_applied() {
     let mut log = log_with_terms(0, &[1, 1, 1]);
     apply_to(&mut log, 2);
     log.commit_to(Index(3));
-    let snapshot = SnapshotMeta { index: Index(3), term: Term(1), ..SnapshotMeta::default() };
-    log.compact(snapshot, Index(3));
+    log.compact(snapshot_at(3, 1), Index(3));
 }

@@ -1,5 +1,6 @@
 use sunstar_base::GroupId;
 
+use super::HeartbeatAction::{Continue, Probe};
 use super::*;
 
 const HEARTBEAT: Micros = Micros(100);
@@ -70,19 +71,11 @@ fn stale_acknowledgements_are_ignored() {
 #[test]
 fn a_heartbeat_response_reveals_lost_appends() {
     let mut progress = replicating_progress();
-    assert_eq!(
-        progress.heartbeat_answered(Time(500), HEARTBEAT),
-        HeartbeatAction::Continue,
-        "all is known"
-    );
+    assert_eq!(progress.heartbeat_answered(Time(500), HEARTBEAT), Continue, "all is known");
     progress.append_sent(Time(500), Index(6), 1);
-    assert_eq!(progress.heartbeat_answered(Time(599), HEARTBEAT), HeartbeatAction::Continue);
-    assert_eq!(progress.heartbeat_answered(Time(600), HEARTBEAT), HeartbeatAction::Probe);
-    assert_eq!(
-        progress.heartbeat_answered(Time(601), HEARTBEAT),
-        HeartbeatAction::Continue,
-        "just asked"
-    );
+    assert_eq!(progress.heartbeat_answered(Time(599), HEARTBEAT), Continue);
+    assert_eq!(progress.heartbeat_answered(Time(600), HEARTBEAT), Probe);
+    assert_eq!(progress.heartbeat_answered(Time(601), HEARTBEAT), Continue, "just asked");
 }
 
 #[test]

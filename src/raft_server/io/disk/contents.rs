@@ -199,11 +199,8 @@ impl LogContents {
             let entries = self.logs.get(&log).map_or(&[][..], |held| &held.stored_log.entries);
             match entries.first().zip(entries.last()) {
                 Some((first, last)) if first.index <= holder.last => {
-                    self.pending_copies.push_back(PendingCopy {
-                        log,
-                        next_index: first.index,
-                        last_index: last.index,
-                    });
+                    let copy = PendingCopy { log, next_index: first.index, last_index: last.index };
+                    self.pending_copies.push_back(copy);
                 }
                 // The segment is pinned only by rewritten entries that were trimmed before a restart, so repeat the trim.
                 _ => wal.trim(log, holder.last),

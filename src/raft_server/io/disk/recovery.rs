@@ -222,7 +222,7 @@ fn clean_up_after_crash(
             // A full disk is harmless here: recovery also reads unlisted segments, and the next marker file write lists
             // them.
             Err(error) if is_out_of_space(&error) => {
-                tracing::warn!("a segment stays unlisted: {error}")
+                tracing::warn!("a segment stays unlisted: {error}");
             }
             stored => stored?,
         }

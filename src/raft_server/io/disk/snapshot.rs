@@ -48,13 +48,8 @@ impl Snapshots {
         identity: LogOwner,
         outcome_sender: UnboundedSender<SnapshotOutcome>,
     ) -> Self {
-        Self {
-            outcome_sender,
-            directory: Arc::downgrade(directory),
-            worker,
-            identity,
-            next_temp_id: Cell::new(0),
-        }
+        let directory = Arc::downgrade(directory);
+        Self { outcome_sender, directory, worker, identity, next_temp_id: Cell::new(0) }
     }
 
     pub(super) async fn create(&self, group: GroupId) -> Result<DiskSnapshotWriter, StorageError> {

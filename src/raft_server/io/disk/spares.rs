@@ -132,7 +132,7 @@ impl SpareSegments {
         match outcome {
             SnapshotOutcome::Committed => self.reserve.snapshot_completed(),
             SnapshotOutcome::NoRoom(bytes) => {
-                self.reserve.yield_to_snapshot(wal, bytes, &mut segments)
+                self.reserve.yield_to_snapshot(wal, bytes, &mut segments);
             }
         }
         self.remove(directory, segments);

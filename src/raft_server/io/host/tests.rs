@@ -45,18 +45,15 @@ struct TestNode {
 }
 
 impl TestNode {
-    fn new(node: u16) -> Self {
-        Self {
-            node: NodeId(node.into()),
-            port: ReservedPort::new(),
-            temp_dir: TempDir::new().unwrap(),
-        }
+    fn new(node: u64) -> Self {
+        Self { node: NodeId(node), port: ReservedPort::new(), temp_dir: TempDir::new().unwrap() }
     }
 
     fn config(&self) -> HostConfig {
-        let mut config = HostConfig::new(self.node, self.port.address);
-        config.request_timeout = TEST_TIMEOUT;
-        config
+        HostConfig {
+            request_timeout: TEST_TIMEOUT,
+            ..HostConfig::new(self.node, self.port.address)
+        }
     }
 
     fn io(&self) -> IoConfig {
@@ -76,6 +73,10 @@ impl TestNode {
 fn group_config<'a>(sites: impl IntoIterator<Item = &'a TestNode>) -> GroupConfig {
     let members = sites.into_iter().map(|site| (site.node, site.port.address));
     GroupConfig::new(GroupId(1), Members::new(members))
+}
+
+fn stop_host(server: &Handle<AppendMachine>) {
+    server.host().stop().wait().unwrap();
 }
 
 fn read_machine_state(server: &Handle<AppendMachine>) -> Vec<u8> {
@@ -114,21 +115,17 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
         assert_eq!(read_machine_state(server), expected);
     }
 
-    servers[0].host().stop().wait().unwrap();
+    stop_host(&servers[0]);
     assert_eq!(servers[1].submit([120]).wait().unwrap(), 121);
     expected.push(120);
-    for server in &servers[1..] {
-        server.host().stop().wait().unwrap();
-    }
+    servers[1..].iter().for_each(stop_host);
     assert!(matches!(servers[1].submit([0]).wait(), Err(Error::Rejected(Reason::Stopped))));
 
     let servers = sites.each_ref().map(|site| site.spawn(&group));
     for server in &servers {
         assert_eq!(read_machine_state(server), expected);
     }
-    for server in &servers {
-        server.host().stop().wait().unwrap();
-    }
+    servers.iter().for_each(stop_host);
 }
 
 #[test]
@@ -149,9 +146,7 @@ fn hosts_on_both_backends_form_a_group_and_swap_backends() {
         for (server, backend) in servers.iter().zip(backends) {
             assert!(backend == Auto || server.read(|_| is_on_epoll()).wait().unwrap());
         }
-        for server in &servers {
-            server.host().stop().wait().unwrap();
-        }
+        servers.iter().for_each(stop_host);
     }
 }
 
@@ -175,9 +170,7 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
     plain.write_all(b"SUNSRAFT").unwrap();
     plain.read_exact(&mut answer).unwrap();
     assert_eq!(answer, [21]);
-    for server in &servers {
-        server.host().stop().wait().unwrap();
-    }
+    servers.iter().for_each(stop_host);
 }
 
 /// Stops a host once its end mark covers `command`. Leaves its files as a kill would have, but with zeros in the log
@@ -191,7 +184,7 @@ fn kill_and_zero_from(site: &TestNode, server: &Handle<AppendMachine>, command: 
     let covers = |slot: &[u8]| u64::from_le_bytes(slot[32..40].try_into().unwrap()) > kept;
     run_test(wait_until(|| fs::read(&mark).unwrap().chunks(BLOCK).any(covers)));
     let killed = [mark, marker].map(|path| (fs::read(&path).unwrap(), path));
-    server.host().stop().wait().unwrap();
+    stop_host(server);
     log[at..].fill(0);
     for (bytes, path) in killed.into_iter().chain([(log, segment)]) {
         fs::write(path, bytes).unwrap();
@@ -207,13 +200,13 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
         server.submit("all").wait().unwrap();
         server.ready().wait().unwrap();
     }
-    servers[1].host().stop().wait().unwrap();
+    stop_host(&servers[1]);
     for number in 0..30 {
         servers[0].submit(format!("command-{number}")).wait().unwrap();
     }
     let expected = read_machine_state(&servers[0]);
     kill_and_zero_from(&sites[2], &servers[2], b"command-20");
-    servers[0].host().stop().wait().unwrap();
+    stop_host(&servers[0]);
 
     let error = HostHandle::spawn(sites[2].config(), sites[2].io()).unwrap_err().to_string();
     assert!(error.contains("`log-end` says") && error.contains("start it empty"), "{error}");
@@ -222,9 +215,7 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
     for server in &servers {
         assert_eq!(read_machine_state(server), expected);
     }
-    for server in &servers {
-        server.host().stop().wait().unwrap();
-    }
+    servers.iter().for_each(stop_host);
 }
 
 #[test]
@@ -239,7 +230,7 @@ fn a_sole_host_starts_after_tail_loss_if_its_mark_is_deleted() {
     fs::remove_file(site.io().directory.join("log-end")).unwrap();
     let server = site.spawn(&group_config([&site]));
     assert_eq!(read_machine_state(&server), b"kept");
-    server.host().stop().wait().unwrap();
+    stop_host(&server);
 }
 
 #[test]

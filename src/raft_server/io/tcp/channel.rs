@@ -101,9 +101,7 @@ impl Channel {
 
     /// Checks that the peer's certificate is valid for `address`.
     pub(super) fn check_peer_name(&self, address: &Address) -> Result<(), Fault> {
-        self.tls_session
-            .as_ref()
-            .map_or(Ok(()), |it| it.borrow().check_peer_name(address))
-            .map_err(Fault::Refused)
+        let Some(session) = &self.tls_session else { return Ok(()) };
+        session.borrow().check_peer_name(address).map_err(Fault::Refused)
     }
 }

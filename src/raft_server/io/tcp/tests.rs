@@ -3,8 +3,7 @@
 mod tls;
 
 use std::future::poll_fn;
-use std::net::SocketAddr;
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
@@ -73,6 +72,10 @@ impl Endpoint {
     }
 }
 
+fn with_endpoints(test: impl AsyncFnOnce(Endpoint, Endpoint)) {
+    run_test(async { test(Endpoint::new().await, Endpoint::new().await).await });
+}
+
 /// Exchanges one frame in each direction, checking that neither endpoint reports a disconnect first.
 async fn exchange_frames(a: &mut Endpoint, b: &mut Endpoint) {
     a.send(&b.address, b"ping");
@@ -95,8 +98,7 @@ async fn wait_closed(mut stream: Async<TcpStream>) {
 
 #[test]
 fn frames_of_every_size_arrive_in_order_and_answers_use_the_same_connection() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         let mut random = fastrand::Rng::with_seed(1);
         let frames = [0, 1, 70_000, FRAME_BYTES_MAX, 0, 300].map(|size| {
             let mut frame = vec![0; size];
@@ -116,8 +118,7 @@ fn frames_of_every_size_arrive_in_order_and_answers_use_the_same_connection() {
 
 #[test]
 fn a_frame_is_in_the_socket_when_send_returns() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         exchange_frames(&mut a, &mut b).await;
         a.send(&b.address, b"at once");
         drop(a.transport);
@@ -146,8 +147,7 @@ fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
 
 #[test]
 fn a_host_is_reached_by_an_alias_and_by_itself() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         // Use `127.1` as the alias, because `localhost` may also resolve to an address that this test has not reserved.
         let alias = Address::from(format!("127.1:{}", b.port.address.port()));
         a.send(&alias, b"by alias");
@@ -188,8 +188,7 @@ fn ipv6_works_where_the_machine_has_it_and_is_refused_clearly_elsewhere() {
 
 #[test]
 fn a_refused_dial_is_reported_and_a_restarted_peer_gets_the_next_frame() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         exchange_frames(&mut a, &mut b).await;
         let (address, port) = (b.address.clone(), b.close().await);
         a.expect_disconnect(&address).await;
@@ -202,8 +201,7 @@ fn a_refused_dial_is_reported_and_a_restarted_peer_gets_the_next_frame() {
 
 #[test]
 fn a_restarted_peers_greeting_closes_its_old_connection() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         let old = a.connect_raw(&connection_bytes(&b.address, b"old")).await;
         a.expect_frame(b"old").await;
         b.send(&a.address, b"new");
@@ -216,8 +214,7 @@ fn a_restarted_peers_greeting_closes_its_old_connection() {
 
 #[test]
 fn closing_sends_what_is_queued() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         exchange_frames(&mut a, &mut b).await;
         // Queue the frame without writing it, to simulate a full socket buffer.
         let connection = a.transport.links.connections.borrow()[0].clone();
@@ -230,8 +227,7 @@ fn closing_sends_what_is_queued() {
 
 #[test]
 fn foreign_clients_and_bad_frames_end_only_their_connection() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         exchange_frames(&mut a, &mut b).await;
         for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"PING\r\n", b"SUNSRAFT\x02\0\0\0"] {
             wait_closed(a.connect_raw(bytes).await).await;
@@ -266,8 +262,7 @@ fn dialling_a_non_raft_server_reports_a_disconnect() {
 
 #[test]
 fn an_idle_close_is_silent_and_loses_no_frames() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         exchange_frames(&mut a, &mut b).await;
         a.sweep_timeouts(IDLE_TIMEOUT_SECS + 1);
         b.send(&a.address, b"crossing");
@@ -279,8 +274,7 @@ fn an_idle_close_is_silent_and_loses_no_frames() {
 
 #[test]
 fn a_connection_is_not_idle_while_a_slow_link_takes_its_backlog() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         exchange_frames(&mut a, &mut b).await;
         let connection = a.transport.links.connections.borrow()[0].clone();
         for _ in 0..3 {
@@ -295,8 +289,7 @@ fn a_connection_is_not_idle_while_a_slow_link_takes_its_backlog() {
 
 #[test]
 fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         let fitting = QUEUE_BYTES_MAX / FRAME_BYTES_MAX - 1;
         for size in vec![FRAME_BYTES_MAX; fitting + 2].into_iter().chain([FRAME_BYTES_MAX + 1]) {
             a.transport.send(&b.address, vec![0; size]);
@@ -311,8 +304,7 @@ fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
 
 #[test]
 fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
-    run_test(async {
-        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+    with_endpoints(async |mut a, mut b| {
         let links = b.transport.links.clone();
         links.inbox.borrow_mut().push(Arrival::Frame(vec![0; QUEUE_BYTES_MAX]));
         a.send(&b.address, b"held back");
@@ -327,14 +319,10 @@ fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
 fn an_address_that_cannot_be_bound_is_refused_with_a_remedy() {
     run_test(async {
         let first = Endpoint::new().await;
-        let used = first.address.as_str();
+        let (used, no_port) = (first.address.as_str(), "127.0.0.1");
         for (listen, advertised, remedy) in [
             (used, used, "stop the program that listens there"),
-            (
-                "127.0.0.1",
-                "127.0.0.1",
-                "the host's address is \"127.0.0.1\", but must be a host and",
-            ),
+            (no_port, no_port, "the host's address is \"127.0.0.1\", but must be a host and"),
             ("::1", used, "IoConfig::listen is \"::1\", but must be a host and a port"),
         ] {
             let error = TcpTransport::bind(listen, &advertised.into()).await.unwrap_err();

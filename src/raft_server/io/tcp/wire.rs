@@ -241,11 +241,8 @@ mod tests {
     #[test]
     fn decoding_is_independent_of_read_boundaries() {
         let frames = [b"xy".to_vec(), Vec::new()].map(Decoded::Frame);
-        let items: Vec<Decoded> = [Decoded::Greeting(sample_greeting())]
-            .into_iter()
-            .chain(frames)
-            .chain([Decoded::Goodbye])
-            .collect();
+        let greeting = std::iter::once(Decoded::Greeting(sample_greeting()));
+        let items: Vec<Decoded> = greeting.chain(frames).chain([Decoded::Goodbye]).collect();
         for cut in 1..=sample_stream().len() {
             assert_eq!(decode_in_chunks(&sample_stream(), cut).as_ref(), Ok(&items), "cut {cut}");
         }
@@ -266,10 +263,8 @@ mod tests {
         assert_eq!(decode_in_chunks(b"G", 1), Err(WireError::BadMagic));
         assert_eq!(decode_in_chunks(b"SUNSRAFT\x02\0\0\0", 1), Err(WireError::UnknownVersion(2)));
         let after = |sound: usize, packet| {
-            decode_in_chunks(
-                &bytes_of(sample_greeting().encode().into_iter().take(sound).chain([packet])),
-                1,
-            )
+            let packets = sample_greeting().encode().into_iter().take(sound).chain([packet]);
+            decode_in_chunks(&bytes_of(packets), 1)
         };
         for body in [&b"short"[..], b"12345678", b"12345678\xff"] {
             assert_eq!(after(1, Packet::frame(body.to_vec())), Err(WireError::BadGreeting));

@@ -52,16 +52,11 @@ impl Replica {
         Lane { log, raft, spills, .. }: &Lane,
     ) -> Option<Index> {
         // Cap the retained log for an on-disk machine, because its snapshot may be far larger than memory.
-        let limit = self
-            .machine
-            .stored()
-            .map_or(u64::MAX, |_| context.config.catch_up_bytes_max / self.lanes.len() as u64);
+        let lane_share = context.config.catch_up_bytes_max / self.lanes.len() as u64;
+        let limit = self.machine.stored().map_or(u64::MAX, |_| lane_share);
         let is_worth_it = |laggard: &LaggingMember| {
-            let state = self
-                .snapshots
-                .stored
-                .bytes
-                .max(laggard.chunks.saturating_mul(CHUNK_BYTES_MAX as u64));
+            let fetched_bytes = laggard.chunks.saturating_mul(CHUNK_BYTES_MAX as u64);
+            let state = self.snapshots.stored.bytes.max(fetched_bytes);
             let most =
                 state.saturating_add(context.config.log_bytes).saturating_mul(RETAINED_LOG_RATIO);
             raft.entries_bytes() as u64 + spills.bytes()
@@ -73,11 +68,7 @@ impl Replica {
             // Keep the member's last entry too, because the next append needs its term.
             Some(Index(has.0.saturating_sub(1)))
         };
-        self.snapshots
-            .laggards
-            .iter()
-            .filter(|it| is_worth_it(it.1))
-            .filter_map(|(&node, _)| needed(node))
-            .min()
+        let retained = self.snapshots.laggards.iter().filter(|it| is_worth_it(it.1));
+        retained.filter_map(|(&node, _)| needed(node)).min()
     }
 }

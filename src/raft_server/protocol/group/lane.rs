@@ -82,10 +82,8 @@ impl Lane {
         };
         let (committed_term, merged) = (snapshot.term, snapshot.configuration.clone());
         let founders = header.charter.founding.members.voters.keys().copied();
-        let last_change = entries
-            .iter()
-            .rfind(|entry| is_roster_change(entry))
-            .map_or(Index::ZERO, |entry| entry.index);
+        let last_change = entries.iter().rfind(|entry| is_roster_change(entry));
+        let last_change = last_change.map_or(Index::ZERO, |entry| entry.index);
         let stored = Stored { hard_state, snapshot, entries, doubt };
         Ok(Self {
             number,

@@ -50,10 +50,8 @@ impl Replica {
                 && peers.health(node).is_none_or(|it| !it.is_full && !it.is_slow)
         };
         if lane.is_leaving {
-            return lane
-                .raft
-                .successor(is_fit)
-                .or_else(|| lane.raft.successor(|node| self.can_reach(context, node)));
+            let any_reachable = || lane.raft.successor(|node| self.can_reach(context, node));
+            return lane.raft.successor(is_fit).or_else(any_reachable);
         }
         // Keep leading until the term's first commit sets `balance_at`, because the preferred leader may be shutting down.
         if lane.committed_term != lane.raft.term() {
@@ -70,10 +68,8 @@ impl Replica {
             let voters = &lane.raft.configuration().voters;
             let can_elect =
                 2 * voters.iter().filter(|&&node| may_lead(node)).count() > voters.len();
-            return lane
-                .raft
-                .successor(may_lead)
-                .filter(|_| can_elect || !context.journal.is_slow());
+            let successor = lane.raft.successor(may_lead);
+            return successor.filter(|_| can_elect || !context.journal.is_slow());
         }
         let preferred = lane.raft.config().preferred_leader.filter(|&node| may_lead(node));
         if self.lanes.len() == 1 {

@@ -188,11 +188,8 @@ impl Group {
                 commands.push(context, &bytes[command], Reply::WhenOrdered(done));
             }
             Call::Reconfigure(change, expected, done) => {
-                commands.push_change(
-                    context,
-                    PayloadBuf::from_change(&change, expected.as_deref()),
-                    done,
-                );
+                let payload = PayloadBuf::from_change(&change, expected.as_deref());
+                commands.push_change(context, payload, done);
             }
             Call::Export(export) => match &mut self.stage {
                 Stage::Running(replica) => replica.snapshots.exports.push(export),
@@ -200,11 +197,7 @@ impl Group {
             },
             Call::Metrics(done) => {
                 let pending_bytes = (commands.bytes() + reads.bytes()) as u64;
-                let own = self
-                    .stage
-                    .replica()
-                    .map(|replica| replica.metrics(context))
-                    .unwrap_or_default();
+                let own = self.stage.replica().map(|it| it.metrics(context)).unwrap_or_default();
                 done(Ok(Metrics { pending_bytes, host: context.metrics(), ..own }));
             }
             Call::Subscribe(events) => self.subscribers.push(Subscriber::new(events)),
@@ -232,10 +225,8 @@ impl Group {
             | Call::Stop(_) => return Ok(()),
             Call::Submit(command, _) | Call::Enqueue(command, _) => command.len(),
             Call::Reconfigure(change, expected, _) => {
-                let forms = change
-                    .addresses()
-                    .into_iter()
-                    .try_for_each(|(_, it)| context.check_address(it));
+                let addresses = change.addresses();
+                let forms = addresses.into_iter().try_for_each(|(_, it)| context.check_address(it));
                 let condition = expected.as_deref().map_or(Ok(()), Members::check);
                 change.check().and(forms).and(condition).map(|()| 0).map_err(Reason::Config)?
             }
@@ -309,13 +300,10 @@ impl Group {
     pub(super) fn members(&self) -> Option<&Members> {
         match &self.stage {
             Stage::Discovering { .. } => self.founders(),
-            Stage::Initializing { initial_state, .. } => Some(
-                &initial_state
-                    .description
-                    .as_ref()
-                    .map_or(&initial_state.header.roster, |it| &it.roster)
-                    .members,
-            ),
+            Stage::Initializing { initial_state, .. } => {
+                let description = initial_state.description.as_ref();
+                Some(&description.map_or(&initial_state.header.roster, |it| &it.roster).members)
+            }
             Stage::Running(replica) if !replica.steering.is_removed() => {
                 Some(&replica.newest_roster().members)
             }

@@ -177,13 +177,13 @@ impl Replica {
                 }
             }
             GroupMsg::ChunkPending { transfer_id: transfer } => {
-                self.record_chunk_pending(context, transfer)
+                self.record_chunk_pending(context, transfer);
             }
             GroupMsg::FetchProgress { transfer, chunks } => {
                 self.record_fetch_progress(context, from, transfer, chunks);
             }
             GroupMsg::Denied { proposal: ticket, denial } => {
-                desk.commands.fail_denied(ticket, &denial.into())
+                desk.commands.fail_denied(ticket, &denial.into());
             }
             GroupMsg::Raft { .. } => {}
             GroupMsg::AdvanceLane { lane, stamp } => {

@@ -52,13 +52,8 @@ impl Replica {
         let (charter, roster, commands) =
             (self.charter.clone(), self.roster.clone(), self.commands);
         let extra_commands = self.machine.stored().map_or(0, |stored| stored - commands);
-        SnapshotHeader {
-            charter,
-            roster,
-            commands,
-            cut: self.merge.cut(),
-            contents: BodyKind::Records { extra_commands },
-        }
+        let contents = BodyKind::Records { extra_commands };
+        SnapshotHeader { charter, roster, commands, cut: self.merge.cut(), contents }
     }
 
     pub(super) fn can_snapshot(&self) -> bool {

@@ -53,7 +53,7 @@ impl Replica {
             let generation = self.roster.generation;
             match &result {
                 Ok(_) => {
-                    self.steering.waiters.push(ChangeWaiter { change, generation, deadline, done })
+                    self.steering.waiters.push(ChangeWaiter { change, generation, deadline, done });
                 }
                 Err(error) => done(Err(error.clone().into())),
             }

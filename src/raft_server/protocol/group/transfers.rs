@@ -29,11 +29,9 @@ impl Replica {
     pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {
         let (lane, cut) = (&self.lanes[at], &self.snapshots.stored.header.cut);
         let lane_index = cut.lanes[&lane.log].index;
-        self.send(
-            context,
-            to,
-            GroupMsg::SnapshotOffer { lane: lane.number, lane_index, merged_index: cut.index },
-        );
+        let offer =
+            GroupMsg::SnapshotOffer { lane: lane.number, lane_index, merged_index: cut.index };
+        self.send(context, to, offer);
     }
 
     pub(super) fn handle_snapshot_offer(
@@ -131,19 +129,17 @@ impl Replica {
             let (pipe, theirs) = Pipe::pair();
             let cut = self.snapshots.stored.header.cut.clone();
             let (count, last, ends_at) = (0, Vec::new(), context.after_timeouts(IDLE_TIMEOUTS));
-            sendings.insert(
-                from,
-                OutgoingSnapshot {
-                    transfer,
-                    cut,
-                    pipe,
-                    unbegun: Some(theirs),
-                    count,
-                    last,
-                    is_next_wanted: false,
-                    ends_at,
-                },
-            );
+            let outgoing = OutgoingSnapshot {
+                transfer,
+                cut,
+                pipe,
+                unbegun: Some(theirs),
+                count,
+                last,
+                is_next_wanted: false,
+                ends_at,
+            };
+            sendings.insert(from, outgoing);
         }
         let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer == transfer) else {
             return;
@@ -176,11 +172,8 @@ impl Replica {
         if context.now >= fetching.tell_at {
             fetching.tell_at = context.after_timeouts(1);
             let IncomingSnapshot { from, transfer, sequence, .. } = *fetching;
-            let leaders = self
-                .lanes
-                .iter()
-                .filter(|lane| !lane.is_leader())
-                .filter_map(|lane| lane.raft.leader());
+            let followed = self.lanes.iter().filter(|lane| !lane.is_leader());
+            let leaders = followed.filter_map(|lane| lane.raft.leader());
             for node in leaders.chain([from]).collect::<BTreeSet<_>>() {
                 self.send(context, node, GroupMsg::FetchProgress { transfer, chunks: sequence });
             }
@@ -235,11 +228,8 @@ impl Replica {
 
     fn send_last_chunk(&self, context: &mut Context, to: NodeId) {
         let OutgoingSnapshot { transfer, count, last, .. } = &self.snapshots.sendings[&to];
-        self.send(
-            context,
-            to,
-            GroupMsg::Chunk { transfer_id: *transfer, sequence: count - 1, bytes: last },
-        );
+        let chunk = GroupMsg::Chunk { transfer_id: *transfer, sequence: count - 1, bytes: last };
+        self.send(context, to, chunk);
     }
 
     fn fetch_next(&mut self, context: &mut Context) {

@@ -110,11 +110,8 @@ fn a_first_start_can_be_interrupted_at_each_step() {
             let files = files.iter().map(|&(name, bytes)| (name.to_owned(), bytes.to_vec()));
             let directory = restore_files(&files.collect());
             close_storage(open_storage(directory.path()).await).await;
-            assert!(read_files(directory.path()).keys().eq([
-                "log-end",
-                "raft-host",
-                "segment-0.log"
-            ]));
+            let files = read_files(directory.path());
+            assert!(files.keys().eq(["log-end", "raft-host", "segment-0.log"]));
             let storage = open_storage(directory.path()).await;
             write(&storage, GROUP, [RESET]).await;
             close_storage(storage).await;

@@ -14,13 +14,14 @@ use crate::io::tests::{run_test, wait_until};
 const DISK_FULL_FLAG_FILE: &str = "ballast";
 const VOTE: Record = Record::HardState(HardState { term: Term(4), vote: Some(NodeId(2)) });
 
+fn in_directory_with_timeout(test: impl AsyncFnOnce(&Path)) {
+    run_test(test(temp_dir().path()));
+}
+
 async fn open_fillable_storage(path: &Path) -> DiskStorage {
     let check_room = |path: &Path| {
-        if path.join(DISK_FULL_FLAG_FILE).exists() {
-            Err(io::ErrorKind::StorageFull.into())
-        } else {
-            Ok(())
-        }
+        let is_full = path.join(DISK_FULL_FLAG_FILE).exists();
+        if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     };
     let options = Options { check_room, idle_delay: Duration::from_millis(10), ..SMALL_OPTIONS };
     DiskStorage::open_with(path, NODE, options).await.expect("the storage opens")
@@ -45,15 +46,14 @@ async fn fill_disk(path: &Path) -> (DiskStorage, Vec<Record>) {
 
 #[test]
 fn a_full_disk_stores_votes_reopens_and_recovers_when_idle() {
-    let directory = temp_dir();
-    run_test(async {
-        let (storage, records) = fill_disk(directory.path()).await;
+    in_directory_with_timeout(async |path| {
+        let (storage, records) = fill_disk(path).await;
         close_storage(storage).await;
-        let storage = open_fillable_storage(directory.path()).await;
+        let storage = open_fillable_storage(path).await;
         assert!(storage.is_full());
         assert_eq!(read_log(&storage, GROUP).await, replay(records));
         write(&storage, GROUP, [VOTE]).await;
-        fs::remove_file(directory.path().join(DISK_FULL_FLAG_FILE)).unwrap();
+        fs::remove_file(path.join(DISK_FULL_FLAG_FILE)).unwrap();
         wait_until(|| !storage.is_full()).await;
         close_storage(storage).await;
     });
@@ -61,13 +61,12 @@ fn a_full_disk_stores_votes_reopens_and_recovers_when_idle() {
 
 #[test]
 fn a_trim_clears_disk_full_also_after_a_restart() {
-    let directory = temp_dir();
-    run_test(async {
-        let (storage, _) = fill_disk(directory.path()).await;
+    in_directory_with_timeout(async |path| {
+        let (storage, _) = fill_disk(path).await;
         write(&storage, GROUP, [Record::Trim(Index(3))]).await;
         wait_until(|| !storage.is_full()).await;
         close_storage(storage).await;
-        let storage = open_fillable_storage(directory.path()).await;
+        let storage = open_fillable_storage(path).await;
         assert!(!storage.is_full());
         close_storage(storage).await;
     });
@@ -75,21 +74,20 @@ fn a_trim_clears_disk_full_also_after_a_restart() {
 
 #[test]
 fn a_write_beyond_the_reserve_waits_for_space_until_cancelled() {
-    let directory = temp_dir();
-    run_test(async {
-        let (storage, mut records) = fill_disk(directory.path()).await;
+    in_directory_with_timeout(async |path| {
+        let (storage, mut records) = fill_disk(path).await;
         let entries = (4..=9).map(|index| entry(1, index, 15_000));
         assert!(poll_once(write(&storage, GROUP, entries.clone())).await.is_none());
         storage.close().await.unwrap_err();
-        let storage = open_fillable_storage(directory.path()).await;
+        let storage = open_fillable_storage(path).await;
         {
             let mut write = pin!(write(&storage, GROUP, entries.clone()));
             or(&mut write, crate::io::timers::sleep(Duration::from_millis(50))).await;
-            fs::remove_file(directory.path().join(DISK_FULL_FLAG_FILE)).unwrap();
+            fs::remove_file(path.join(DISK_FULL_FLAG_FILE)).unwrap();
             write.await;
         }
         close_storage(storage).await;
-        let storage = open_fillable_storage(directory.path()).await;
+        let storage = open_fillable_storage(path).await;
         records.extend(entries);
         assert_eq!(read_log(&storage, GROUP).await, replay(records));
         close_storage(storage).await;
@@ -98,9 +96,7 @@ fn a_write_beyond_the_reserve_waits_for_space_until_cancelled() {
 
 #[test]
 fn a_snapshot_out_of_space_leaves_no_file_and_frees_a_spare() {
-    let directory = temp_dir();
-    let path = directory.path();
-    run_test(async {
+    in_directory_with_timeout(async |path| {
         let storage = open_fillable_storage(path).await;
         let entries = (1..=20).map(|index| entry(1, index, 15_000));
         write(&storage, GROUP, entries.chain([Record::Trim(Index(20))])).await;

@@ -7,19 +7,24 @@ use super::*;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Opens the storage in `path`, reads the log of `GROUP`, and closes the storage.
+async fn recover_log(path: &Path) -> Option<StoredLog> {
+    let storage = open_storage(path).await;
+    let log = read_log(&storage, GROUP).await;
+    close_storage(storage).await;
+    log
+}
+
 #[test]
 fn one_write_of_maximal_entries_can_span_segments() {
-    let directory = temp_dir();
     let entries = (1..=4).map(|index| entry(1, index, crate::COMMAND_BYTES_MAX + 4096));
     let records: Vec<_> = [RESET].into_iter().chain(entries).collect();
-    run(async {
-        let storage = DiskStorage::open(directory.path(), NODE).await.unwrap();
+    in_directory(async |path| {
+        let storage = DiskStorage::open(path, NODE).await.unwrap();
         write(&storage, GROUP, records.clone()).await;
         close_storage(storage).await;
         // Reopening with other options works, because the marker file stores the segment size.
-        let storage = open_storage(directory.path()).await;
-        assert!(read_log(&storage, GROUP).await == replay(records));
-        close_storage(storage).await;
+        assert!(recover_log(path).await == replay(records));
     });
 }
 
@@ -27,9 +32,8 @@ fn one_write_of_maximal_entries_can_span_segments() {
 fn records_too_large_for_a_segment_are_an_error() {
     let many = (0..600).map(|log| (GroupId(log), RESET)).collect();
     for records in [vec![(GROUP, RESET), (GROUP, entry(1, 1, 60_000))], many] {
-        let directory = temp_dir();
-        run(async {
-            let storage = open_storage(directory.path()).await;
+        in_directory(async |path| {
+            let storage = open_storage(path).await;
             let error = storage.write(records).await.unwrap_err();
             assert!(error.to_string().contains("too large, or there are too many"), "{error}");
             storage.close().await.unwrap_err();
@@ -67,9 +71,7 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
             (states, kept) = (states + usize::from(count > kept), count);
             write(&storage, GroupId(1), [RESET]).await;
             close_storage(storage).await;
-            let storage = open_storage(torn.path()).await;
-            assert_eq!(read_log(&storage, GROUP).await, found, "cut at {cut}");
-            close_storage(storage).await;
+            assert_eq!(recover_log(torn.path()).await, found, "cut at {cut}");
         }
         assert_eq!(kept, records.len());
         assert!(states >= 3, "{states} batches");
@@ -83,9 +85,7 @@ fn a_dropped_write_is_finished_before_the_storage_closes() {
         let records = vec![(GROUP, RESET), (GROUP, entry(1, 1, 9))];
         assert!(poll_once(storage.write(records)).await.is_none());
         close_storage(storage).await;
-        let storage = open_storage(path).await;
-        assert_eq!(read_log(&storage, GROUP).await, replay([RESET, entry(1, 1, 9)]));
-        close_storage(storage).await;
+        assert_eq!(recover_log(path).await, replay([RESET, entry(1, 1, 9)]));
     });
 }
 
@@ -211,9 +211,7 @@ fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
         storage.write(vec![(GROUP, Record::Remove)]).await.unwrap_err();
         storage.close().await.unwrap_err();
         fs::remove_dir(&obstacle).unwrap();
-        let storage = open_storage(directory.path()).await;
-        assert_eq!(read_log(&storage, GROUP).await, replay(records));
-        close_storage(storage).await;
+        assert_eq!(recover_log(directory.path()).await, replay(records));
     });
 }
 

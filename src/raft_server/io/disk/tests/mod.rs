@@ -159,12 +159,8 @@ fn assert_damaged<T>(result: Result<T, StorageError>, file: &str) {
 
 /// This process's descriptors of `path` and of the files in it.
 fn open_descriptors(path: &Path) -> Vec<String> {
-    let (table, mut found) = (Path::new("/proc/self/fd"), Vec::new());
-    let path = path.canonicalize().expect("it exists");
-    for name in file_names(table) {
-        if fs::read_link(table.join(&name)).is_ok_and(|target| target.starts_with(&path)) {
-            found.push(name);
-        }
-    }
-    found
+    let (table, path) = (Path::new("/proc/self/fd"), path.canonicalize().expect("it exists"));
+    let mut names = file_names(table);
+    names.retain(|name| fs::read_link(table.join(name)).is_ok_and(|it| it.starts_with(&path)));
+    names
 }

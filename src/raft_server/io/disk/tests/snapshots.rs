@@ -14,9 +14,9 @@ fn large_chunks() -> Vec<Vec<u8>> {
 
 #[test]
 fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
-    let (directory, second) = (temp_dir(), vec![b"second".to_vec()]);
-    run(async {
-        let storage = open_storage(directory.path()).await;
+    let second = vec![b"second".to_vec()];
+    in_directory(async |directory| {
+        let storage = open_storage(directory).await;
         assert_eq!(load_snapshot(&storage, GROUP).await, None);
         storage.remove_snapshot(GROUP).await.unwrap();
         save_snapshot(&storage, GROUP, &large_chunks()).await;
@@ -25,7 +25,7 @@ fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
         let (chunks, end) = read_all(reader).await;
         assert!(chunks == large_chunks() && end.is_ok(), "{end:?}");
         close_storage(storage).await;
-        let storage = open_storage(directory.path()).await;
+        let storage = open_storage(directory).await;
         assert_eq!(load_snapshot(&storage, GROUP).await, Some(second));
         storage.remove_snapshot(GROUP).await.unwrap();
         assert_eq!(load_snapshot(&storage, GROUP).await, None);
@@ -35,9 +35,9 @@ fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
 
 #[test]
 fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
-    let (directory, old) = (temp_dir(), vec![b"old".to_vec()]);
-    run(async {
-        let storage = open_storage(directory.path()).await;
+    let old = vec![b"old".to_vec()];
+    in_directory(async |directory| {
+        let storage = open_storage(directory).await;
         write(&storage, GROUP, [RESET]).await;
         save_snapshot(&storage, GROUP, &old).await;
         drop(poll_once(storage.create_snapshot(GROUP)).await);
@@ -55,9 +55,8 @@ fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
         let chunks: Vec<_> = early.into_iter().chain(read_all(reader).await.0).collect();
         assert_eq!(chunks, old);
         close_storage(storage).await;
-        assert_eq!(open_descriptors(directory.path()), [""; 0]);
-        let files =
-            read_files(directory.path()).into_keys().filter(|it| it.starts_with("snapshot"));
+        assert_eq!(open_descriptors(directory), [""; 0]);
+        let files = read_files(directory).into_keys().filter(|it| it.starts_with("snapshot"));
         assert!(files.eq([SNAPSHOT_FILE]));
     });
 }
@@ -77,15 +76,15 @@ fn a_writer_that_outlives_its_storage_cannot_commit() {
 
 #[test]
 fn no_damaged_byte_is_returned() {
-    let (directory, chunks) = (temp_dir(), [b"one".to_vec(), b"eight by".to_vec()]);
-    let path = directory.path().join(SNAPSHOT_FILE);
-    run(async {
-        let storage = open_storage(directory.path()).await;
+    let chunks = [b"one".to_vec(), b"eight by".to_vec()];
+    in_directory(async |directory| {
+        let storage = open_storage(directory).await;
+        let path = directory.join(SNAPSHOT_FILE);
         save_snapshot(&storage, GroupId(8), &chunks).await;
         save_snapshot(&storage, GROUP, &chunks).await;
         let sound = fs::read(&path).unwrap();
         let mut files = vec![[&sound[..], &[0; 8]].concat()];
-        files.push(fs::read(directory.path().join("snapshot-8.snap")).unwrap());
+        files.push(fs::read(directory.join("snapshot-8.snap")).unwrap());
         for at in 0..sound.len() {
             files.push(sound[..at].to_vec());
             files.push_mut(sound.clone())[at] ^= 64;
@@ -103,10 +102,9 @@ fn no_damaged_byte_is_returned() {
 
 #[test]
 fn a_damaged_length_does_not_buffer_the_whole_file() {
-    let directory = temp_dir();
-    let path = directory.path().join(SNAPSHOT_FILE);
-    run(async {
-        let storage = open_storage(directory.path()).await;
+    in_directory(async |directory| {
+        let storage = open_storage(directory).await;
+        let path = directory.join(SNAPSHOT_FILE);
         save_snapshot(&storage, GROUP, &large_chunks()).await;
         let mut bytes = fs::read(&path).unwrap();
         // Corrupt the highest byte of the first chunk's length, which follows the 80-byte header.
@@ -121,21 +119,17 @@ fn a_damaged_length_does_not_buffer_the_whole_file() {
 
 #[test]
 fn spilled_entries_are_readable_from_an_unlinked_file() {
-    let directory = temp_dir();
     let sizes = [0, 7, 3 << 20, 1, 600 << 10, 600 << 10, 0];
     let entries =
         replay((5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes))).unwrap().entries;
-    run(async {
-        let storage = open_storage(directory.path()).await;
+    in_directory(async |directory| {
+        let storage = open_storage(directory).await;
         let spill = storage.spill(entries.clone()).await.unwrap().unwrap();
         for (at, count) in [3, 2, 1, 3, 2, 1, 1].into_iter().enumerate() {
-            assert!(
-                spill.read(entries[at].index).await.unwrap() == entries[at..][..count],
-                "from {at}"
-            );
+            let found = spill.read(entries[at].index).await.unwrap();
+            assert!(found == entries[at..][..count], "from {at}");
         }
-        let mut names = fs::read_dir(directory.path()).unwrap().map(|it| it.unwrap().file_name());
-        assert!(!names.any(|name| name.to_string_lossy().starts_with("snapshot")));
+        assert!(!file_names(directory).iter().any(|name| name.starts_with("snapshot")));
         close_storage(storage).await;
     });
 }
