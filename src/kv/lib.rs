@@ -15,7 +15,7 @@
 //! Each folder imports only those before it: `api`, `state`, `locks`, `calls`, `commands`, `machine`, `snapshot`.
 //!
 //! **Exactly-once.** A command carries (session, sequence). The first execution's result is kept in the session until
-//! the client says, by `lowest`, that it has it; a retry gets that result and is not executed again. A command
+//! the client says, by `lowest_awaited`, that it has it; a retry gets that result and is not executed again. A command
 //! whose result cannot be remembered is not executed: see [`Status`]. Source: Raft, section 8; D. Ongaro, "Consensus:
 //! Bridging Theory and Practice", section 6.3.
 //!

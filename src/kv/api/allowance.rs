@@ -147,7 +147,7 @@ impl Budget {
         is_final_attempt: false,
     };
 
-    /// Creates the budget for one command. `baseline_bytes`: the size of the tables. `others`: that of sessions and metadata.
+    /// Creates the budget for one command. `baseline_bytes` counts the tables, `overhead_bytes` the sessions and metadata.
     pub(crate) fn new(
         allowance: SizeLimit,
         limits: &Limits,
@@ -233,11 +233,8 @@ impl Budget {
     pub(crate) fn check_mid_call(&self, held: u64) -> Result<(), NoMemory> {
         let is_bounded =
             held.saturating_sub(self.baseline_bytes) <= COPY_FACTOR * self.staged_bytes;
-        self.check_within(
-            held.saturating_sub(self.journal_bytes_max),
-            self.reserve_bytes,
-            is_bounded,
-        )
+        let counted_bytes = held.saturating_sub(self.journal_bytes_max);
+        self.check_within(counted_bytes, self.reserve_bytes, is_bounded)
     }
 
     /// Returns the bytes that a call may use beyond `held` before [`Self::check_mid_call`] fails.

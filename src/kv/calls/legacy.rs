@@ -61,10 +61,8 @@ impl ScriptRequest<'_> {
             [b"INCR", _] => return hints.replace(own, reply),
             [b"SET", _, value, ..] if value.len() <= HINT_VALUE_BYTES_MAX => {
                 let length = format!("${}\r\n", value.len());
-                hints.replace(
-                    self.signature(b"GET", 2),
-                    &[length.as_bytes(), value, b"\r\n"].concat(),
-                );
+                let reply = [length.as_bytes(), value, b"\r\n"].concat();
+                hints.replace(self.signature(b"GET", 2), &reply);
             }
             _ => {}
         }

@@ -125,10 +125,8 @@ impl Keyspace<'_> {
     /// available memory, because the reader makes a copy.
     #[inline]
     pub(crate) fn inner_reply(&self, buffer: Vec<u8>) -> Reply {
-        Reply::new_nested(
-            buffer,
-            self.reply_limit(self.rules().has_long_values(), self.free_bytes() / 2),
-        )
+        let limit = self.reply_limit(self.rules().has_long_values(), self.free_bytes() / 2);
+        Reply::new_nested(buffer, limit)
     }
 
     /// Creates an empty reply for a blocked client. It has no memory limit: popped elements only move to the client's

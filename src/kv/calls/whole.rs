@@ -76,8 +76,6 @@ pub(crate) fn check_work_and_reply(
 
 #[cold]
 pub(crate) fn reply_too_long(space: &Keyspace<'_>) -> Failure {
-    over_limit(format!(
-        "ERR the reply would exceed {} bytes: ask for less in each call",
-        space.reply_bytes_max()
-    ))
+    let bytes_max = space.reply_bytes_max();
+    over_limit(format!("ERR the reply would exceed {bytes_max} bytes: ask for less in each call"))
 }

@@ -30,11 +30,13 @@ mod work;
 use std::collections::BTreeMap;
 
 use sunstar_base::call::call_of;
+use sunstar_base::stage::Owner;
 use sunstar_base::{
     ClusterVersion, GroupId, Index, SLOT_COUNT, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
 };
+use sunstar_txn::Transaction;
 
-use crate::{Answer, Command, Machine, Operation, Position, Restorer, Status};
+use crate::{Answer, Command, Machine, Operation, SizeLimit, Status};
 
 /// A test fixture: a state machine with a clock and one session.
 struct Host {
@@ -50,25 +52,35 @@ impl Host {
     }
 
     fn at_version(version: ClusterVersion) -> Self {
-        let mut machine = Machine::with_version(version, GroupId(7), &SlotSet::full());
-        machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
-        let session = machine.open_session(0).expect("the first");
+        let (machine, session) = Machine::with_version(version, GroupId(7), &SlotSet::full())
+            .with_session(WallTime(1_000_000));
         Self { machine, now_ms: 1_000, session, sequence: 0 }
     }
 
     /// Applies an entry of one command.
     fn apply(&mut self, operation: Operation<'_>) -> Answer {
-        let index = self.machine.applied().0.next();
-        self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
+        self.machine.begin_next_entry(WallTime(self.now_ms * 1_000));
+        self.apply_in_entry(None, operation)
+    }
+
+    /// Begins a log entry with a hard memory limit, which `limit` computes from the bytes in use.
+    fn begin_limited_entry(&mut self, limit: impl FnOnce(u64) -> u64) {
+        let machine = self.machine.begin_next_entry(WallTime(self.now_ms * 1_000));
+        machine.set_limit(SizeLimit { bytes_max: limit(machine.bytes()), is_hard: true });
+    }
+
+    /// Applies a command in the current log entry, with chunked replies enabled if `owner` is given.
+    fn apply_in_entry(&mut self, owner: Option<Owner>, operation: Operation<'_>) -> Answer {
         self.sequence += 1;
-        let sequence = Sequence(self.sequence);
-        let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
-        batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }))
+        let mut batch =
+            self.machine.begin_batch(self.session, Sequence(self.sequence)).expect("open");
+        batch.set_staging_owner(owner);
+        batch.apply_op(0, self.sequence, operation)
     }
 
     /// Applies a call in the slot of `{t}`, and returns its reply.
     fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> String {
-        let answer = self.apply(Operation::Call { slot: slot(), call: &call_of(args) });
+        let answer = self.apply(call_op(&call_of(args)));
         assert_eq!(answer.status, Status::Ok);
         text(&answer.reply.expect("a call has a reply"))
     }
@@ -89,9 +101,27 @@ impl Host {
 
     /// Runs a command as a read outside the log, and returns its status and reply.
     fn read(&self, words: &str) -> (Status, String) {
-        let call = call_of(words.split(' '));
-        let (status, reply) = self.machine.call(slot(), &call).expect("served");
+        let (status, reply) = self.machine.call(slot(), &encode(words)).expect("served");
         (status, text(&reply))
+    }
+
+    fn eval(&mut self, source: &str) -> String {
+        self.call(&["RUN", "", "", "", source, "0"])
+    }
+
+    /// Returns the payload of `DUMP key`.
+    fn dump(&self, key: &str) -> Vec<u8> {
+        let (_, reply) = self.machine.call(slot(), &call_of(["DUMP", key])).unwrap();
+        reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
+    }
+
+    /// Returns the first chunk of a backup of the slot of `{t}`.
+    fn backup_chunk(&self) -> Vec<u8> {
+        self.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap()
+    }
+
+    fn load_chunk(&mut self, chunk: &[u8]) -> String {
+        self.call(&[&b"LOADSLOT"[..], b"0", chunk])
     }
 
     fn check_invariants(&self) {
@@ -100,25 +130,38 @@ impl Host {
     }
 
     fn restored(&self) -> Self {
-        let mut restore = Restorer::new(self.machine.group());
-        let mut snapshot = self.machine.snapshot();
-        while let Some(chunk) = snapshot.next_chunk(64) {
-            restore.read_chunk(&chunk).expect("as it was written");
-        }
-        let machine = restore.finish().expect("as it was written");
+        let machine = self.machine.clone_via_snapshot(64);
         assert_eq!(machine.state_hash(), self.machine.state_hash());
         assert_eq!(machine.bytes(), self.machine.bytes());
         Self { machine, ..*self }
     }
 }
 
-fn script(source: &str) -> Vec<u8> {
-    call_of(["RUN", "", "", "", source, "0"])
+/// Encodes a command given as space-separated words.
+fn encode(words: &str) -> Vec<u8> {
+    call_of(words.split(' '))
 }
 
-fn payload_of(host: &Host) -> Vec<u8> {
-    let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}s"])).unwrap();
-    reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
+fn encode_all(commands: &[&str]) -> Vec<u8> {
+    call_of(commands.iter().copied().map(encode))
+}
+
+/// Returns the arguments of an `EXEC` that watches no keys.
+fn exec(commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
+    [b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(commands).collect()
+}
+
+fn call_op(call: &[u8]) -> Operation<'_> {
+    Operation::Call { slot: slot(), call }
+}
+
+/// Returns a cross-group transaction whose primary slot is that of `{t}`.
+fn transaction(since: u64) -> Transaction {
+    Transaction { since, nonce: since, home: slot(), fence: 0, lease_ms: 100, joins: 0 }
+}
+
+fn script(source: &str) -> Vec<u8> {
+    call_of(["RUN", "", "", "", source, "0"])
 }
 
 /// Returns the slot of the hash tag `{t}`.
@@ -237,9 +280,7 @@ fn bitmap_commands_match_redis() {
          BITFIELD {t}s GET u64 0 => -ERR Invalid bitfield type. Use something like i16 u8. Note that \
          u64 is not supported but i64 is.
          BITFIELD_RO {t}s GET u8 8 => *1 :255
-         BITFIELD_RO {t}s SET u8 8 1 => -ERR BITFIELD_RO only supports the GET subcommand"
-            .replace("\\\n         ", "")
-            .as_str(),
+         BITFIELD_RO {t}s SET u8 8 1 => -ERR BITFIELD_RO only supports the GET subcommand",
     );
 }
 
@@ -394,8 +435,7 @@ fn read_path_changes_nothing_and_rejects_writes() {
 fn values_too_large_are_refused_and_change_nothing() {
     let mut host = Host::at_version(ClusterVersion::THIRD);
     let mut status = |args: &[&[u8]]| {
-        let call = call_of(args);
-        let answer = host.apply(Operation::Call { slot: slot(), call: &call });
+        let answer = host.apply(call_op(&call_of(args)));
         assert_eq!(answer.reply, None);
         answer.status
     };
@@ -455,24 +495,13 @@ fn once_deduplicates_after_a_slot_migration() {
     let once = |seq: u64| format!("ONCE {{t}}a {token} {seq} INCR {{t}}a");
     assert_eq!(host.send(&once(1)), ":1");
     assert_eq!(host.send(&once(2)), ":2");
-    let mut target = Machine::new(GroupId(8), &SlotSet::new());
-    let mut index = Index(0);
-    let mut entry = |machine: &mut Machine| {
-        index = index.next();
-        machine.begin_entry(index, Term(1), WallTime(1_000_000));
-    };
-    entry(&mut target);
-    let session = target.open_session(0).expect("the first");
-    entry(&mut target);
-    let since = target.begin_import(slot()).expect("absent");
+    let now = WallTime(1_000_000);
+    let (mut target, session) = Machine::new(GroupId(8), &SlotSet::new()).with_session(now);
+    let since = target.begin_next_entry(now).begin_import(slot()).expect("absent");
     host.machine.freeze_slot(slot()).expect("served");
     let mut pieces = host.machine.export(slot()).expect("frozen").all_chunks(since);
-    while let Some(piece) = pieces.next_piece(50) {
-        entry(&mut target);
-        target.import_chunk(&piece).expect("the next one");
-    }
-    entry(&mut target);
-    target.serve_slot(slot(), since).expect("it has arrived");
+    target.import_in_entries(&mut pieces, 50);
+    target.begin_next_entry(now).serve_slot(slot(), since).expect("it has arrived");
     let mut moved = Host { machine: target, now_ms: 1_000, session, sequence: 0 };
     assert_eq!(moved.send(&once(2)), ":2");
     assert_eq!(moved.send(&once(1)), ":1");
@@ -490,10 +519,8 @@ fn once_executes_each_sequence_number_once() {
     assert_eq!(host.send(&once(1)), ":1");
     assert_eq!(host.send(&once(3)), ":2");
     assert_eq!(host.send(&once(2)), ":3", "it came late and was never executed");
-    assert_eq!(
-        host.send(&format!("ONCE {{t}}a {token} 4 NOSUCH x")).split(' ').next(),
-        Some("-ERR")
-    );
+    let unknown = host.send(&format!("ONCE {{t}}a {token} 4 NOSUCH x"));
+    assert_eq!(unknown.split(' ').next(), Some("-ERR"));
     assert_eq!(host.send(&once(4)).split(' ').next(), Some("-ERR"), "what it was told first");
     let info = host.send(&format!("SESSION INFO {{t}}a {token}"));
     let expected =
@@ -536,10 +563,8 @@ fn once_rejects_invalid_tokens() {
     assert_eq!(host.send(&format!("SESSION CLOSE {{t}}a {token}")), "+OK");
     let closed = host.send(&format!("ONCE {{t}}a {token} 1 INCR {{t}}a"));
     assert!(closed.starts_with("-SESSION_EXPIRED"), "{closed}");
-    let nested = host.send(&format!(
-        "ONCE {{t}}a {} 1 ONCE {{t}}a 1-1-1 1 INCR {{t}}a",
-        open_token(&mut Host::new())
-    ));
+    let token = open_token(&mut Host::new());
+    let nested = host.send(&format!("ONCE {{t}}a {token} 1 ONCE {{t}}a 1-1-1 1 INCR {{t}}a"));
     assert!(nested.starts_with("-ERR Command not allowed"), "{nested}");
     assert_eq!(host.send("GET {t}a"), "$1 1");
 }
@@ -570,17 +595,10 @@ fn scan_returns_every_key_present_throughout() {
             }
         }
         assert!(met.iter().eq(lasting.iter().collect::<std::collections::BTreeSet<_>>()), "{keys}");
-        assert_eq!(
-            host.send("SCANSLOT 0 TYPE list"),
-            "*2 $1 0 *0".replace("$1 0", &first_cursor(&mut host))
-        );
+        let [reply, again] = [(); 2].map(|()| host.send("SCANSLOT 0 TYPE list"));
+        let encoded_cursor: Vec<_> = again.split(' ').skip(1).take(2).collect();
+        assert_eq!(reply, format!("*2 {} *0", encoded_cursor.join(" ")));
     }
-}
-
-/// Returns the encoded cursor from the first reply of a scan.
-fn first_cursor(host: &mut Host) -> String {
-    let reply = host.send("SCANSLOT 0 TYPE list");
-    reply.split(' ').skip(1).take(2).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -592,7 +610,7 @@ fn scan_across_slots_returns_each_key_once() {
     }
     let read = |slot: u16, words: &str| {
         let slot = Slot::new(slot).expect("not the end");
-        let (_, reply) = host.machine.call(slot, &call_of(words.split(' '))).expect("served");
+        let (_, reply) = host.machine.call(slot, &encode(words)).expect("served");
         text(&reply)
     };
     let (mut slot, mut cursor, mut met) = (0, 0, Vec::new());
@@ -620,21 +638,12 @@ fn scan_across_slots_returns_each_key_once() {
     assert_eq!(read(slots[0] + 1, "COUNTSLOTS 0"), format!("*3 :16384 :{behind} *0"));
 }
 
-/// A reference model: a plain map from key to value and expiry.
-#[derive(Default)]
-struct KeyspaceModel(BTreeMap<String, (String, u64)>);
-
-impl KeyspaceModel {
-    fn get_unexpired(&self, key: &str, now: u64) -> Option<&(String, u64)> {
-        self.0.get(key).filter(|(_, expiry)| *expiry == 0 || *expiry > now)
-    }
-}
-
 #[test]
 fn random_commands_match_the_model_and_replicas_agree() {
     for seed in 0..12 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (mut host, mut model) = (Host::new(), KeyspaceModel::default());
+        // The model maps each key to its value and its expiry, 0 for none.
+        let (mut host, mut model) = (Host::new(), BTreeMap::<String, (String, u64)>::new());
         let mut copy = host.restored();
         let token = open_token(&mut host);
         assert_eq!(open_token(&mut copy), token);
@@ -642,32 +651,32 @@ fn random_commands_match_the_model_and_replicas_agree() {
             host.now_ms += rng.u64(..40);
             let now = host.now_ms;
             let key = format!("{{t}}{}", rng.u8(..25));
-            let held = model.get_unexpired(&key, now).cloned();
+            let held = model.get(&key).filter(|(_, expiry)| *expiry == 0 || *expiry > now).cloned();
             let (words, expected) = match rng.u8(..9) {
                 0 => {
                     let span = rng.u64(1..500);
-                    model.0.insert(key.clone(), (step.to_string(), now + span));
+                    model.insert(key.clone(), (step.to_string(), now + span));
                     (format!("SET {key} {step} PX {span}"), "+OK".to_owned())
                 }
                 1 => {
-                    model.0.insert(key.clone(), (step.to_string(), 0));
+                    model.insert(key.clone(), (step.to_string(), 0));
                     (format!("SET {key} {step}"), "+OK".to_owned())
                 }
                 2 => {
                     let (value, expiry) = held.unwrap_or_default();
                     let value = value + "7";
                     let length = value.len();
-                    model.0.insert(key.clone(), (value, expiry));
+                    model.insert(key.clone(), (value, expiry));
                     (format!("APPEND {key} 7"), format!(":{length}"))
                 }
                 3 => {
-                    model.0.remove(&key);
+                    model.remove(&key);
                     (format!("DEL {key}"), format!(":{}", u8::from(held.is_some())))
                 }
                 4 => {
                     let span = rng.u64(1..500);
                     if let Some((value, _)) = &held {
-                        model.0.insert(key.clone(), (value.clone(), now + span));
+                        model.insert(key.clone(), (value.clone(), now + span));
                     }
                     (format!("PEXPIRE {key} {span}"), format!(":{}", u8::from(held.is_some())))
                 }
@@ -694,16 +703,11 @@ fn random_commands_match_the_model_and_replicas_agree() {
             };
             copy.now_ms = host.now_ms;
             let told = host.send(&words);
-            assert!(
-                expected.is_empty() || told == expected,
-                "seed {seed}: {words}: {told}, not {expected}"
-            );
+            let is_expected = expected.is_empty() || told == expected;
+            assert!(is_expected, "seed {seed}: {words}: {told}, not {expected}");
             assert_eq!(copy.send(&words), told, "seed {seed}: {words}");
-            assert_eq!(
-                copy.machine.state_hash(),
-                host.machine.state_hash(),
-                "seed {seed}: {words}"
-            );
+            let hash = copy.machine.state_hash();
+            assert_eq!(hash, host.machine.state_hash(), "seed {seed}: {words}");
             if step % 50 == 0 {
                 host.check_invariants();
                 copy = host.restored();

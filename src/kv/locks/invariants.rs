@@ -22,10 +22,8 @@ pub(crate) fn check_invariants(tables: &SlotTables) {
         );
         if is_prepared || !lock.kind.is_granted() {
             let all = tables.locks_of(lock.home_slot, lock.kind, lock.owner);
-            assert!(
-                all.filter(|it| it.home_slot == lock.home_slot).count() == 1,
-                "twice: {lock:?}"
-            );
+            let count = all.filter(|it| it.home_slot == lock.home_slot).count();
+            assert!(count == 1, "twice: {lock:?}");
         }
         if matches!(lock.kind, LockKind::Prepared | LockKind::Pipeline) {
             check_exclusion(tables, lock);
@@ -52,6 +50,8 @@ mod tests {
     use sunstar_store::table::{Location, Name};
     use sunstar_txn::Transaction;
 
+    use self::LockKind::{Pipeline, Prepared, QueuedLock};
+    use self::LockMode::{Exclusive, Shared};
     use super::*;
     use crate::state::State;
 
@@ -75,43 +75,31 @@ mod tests {
 
     #[test]
     fn shared_locks_may_overlap_and_disjoint_writers_pass() {
-        check_lock_records(
-            LockMode::Shared,
-            &[(LockKind::Prepared, 1, 1, 8, 0), (LockKind::Prepared, 2, 1, 8, 0)],
-        );
-        check_lock_records(
-            LockMode::Exclusive,
-            &[(LockKind::Prepared, 1, 1, 8, 0), (LockKind::Prepared, 2, 1, 16, 0)],
-        );
+        check_lock_records(Shared, &[(Prepared, 1, 1, 8, 0), (Prepared, 2, 1, 8, 0)]);
+        check_lock_records(Exclusive, &[(Prepared, 1, 1, 8, 0), (Prepared, 2, 1, 16, 0)]);
     }
 
     #[test]
     #[should_panic(expected = "shares a key")]
     fn two_writers_of_one_key_are_caught() {
-        check_lock_records(
-            LockMode::Exclusive,
-            &[(LockKind::Prepared, 1, 1, 8, 0), (LockKind::Prepared, 2, 1, 8, 0)],
-        );
+        check_lock_records(Exclusive, &[(Prepared, 1, 1, 8, 0), (Prepared, 2, 1, 8, 0)]);
     }
 
     #[test]
     #[should_panic(expected = "never lapse")]
     fn a_pipeline_without_a_lease_is_caught() {
-        check_lock_records(LockMode::Exclusive, &[(LockKind::Pipeline, 1, 0, 8, 0)]);
+        check_lock_records(Exclusive, &[(Pipeline, 1, 0, 8, 0)]);
     }
 
     #[test]
     #[should_panic(expected = "is Some((1, 1))'s")]
     fn a_lock_with_another_age_than_its_transaction_is_caught() {
-        check_lock_records(LockMode::Exclusive, &[(LockKind::Prepared, 1, 2, 8, 0)]);
+        check_lock_records(Exclusive, &[(Prepared, 1, 2, 8, 0)]);
     }
 
     #[test]
     #[should_panic(expected = "twice")]
     fn duplicate_queue_entries_of_one_ticket_are_caught() {
-        check_lock_records(
-            LockMode::Shared,
-            &[(LockKind::QueuedLock, 1, 1, 8, 99), (LockKind::QueuedLock, 1, 2, 8, 99)],
-        );
+        check_lock_records(Shared, &[(QueuedLock, 1, 1, 8, 99), (QueuedLock, 1, 2, 8, 99)]);
     }
 }

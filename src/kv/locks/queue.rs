@@ -116,13 +116,8 @@ pub(crate) fn enqueue(
     }
     KeyLock::normalize(&mut wanted.keys);
     dequeue(tables, keeper, ticket);
-    leases::put(
-        tables,
-        keeper,
-        &kind.name(ticket, arrival, &wanted.keys),
-        &wanted.awaited_owner.to_le_bytes(),
-        LEASE_MS,
-    );
+    let name = kind.name(ticket, arrival, &wanted.keys);
+    leases::put(tables, keeper, &name, &wanted.awaited_owner.to_le_bytes(), LEASE_MS);
     let place = find_entry(tables, keeper, ticket).expect("it was just stored");
     let Some(is_overdue) = blockers(tables, place).map(|it| it.1).max() else {
         return FREE.to_vec();
@@ -150,11 +145,8 @@ pub(crate) fn take_woken(tables: &mut SlotTables) -> Vec<u64> {
 /// Blocks new locks on a slot that is waiting to migrate. Otherwise overlapping locks could starve the migration.
 pub(crate) fn enqueue_migration(tables: &mut SlotTables, slot: Slot) {
     if tables.context().rules.locks_keys() && !is_planted(PlantedBug::MoveStarves) {
-        let name = LockKind::QueuedCommand.name(
-            MIGRATION_TICKET,
-            0,
-            &[KeyLock::of_slot(slot, LockMode::Exclusive)],
-        );
+        let slot_lock = [KeyLock::of_slot(slot, LockMode::Exclusive)];
+        let name = LockKind::QueuedCommand.name(MIGRATION_TICKET, 0, &slot_lock);
         leases::put(tables, slot, &name, &[], LEASE_MS);
     }
 }
@@ -174,10 +166,8 @@ fn find_entry(tables: &SlotTables, keeper: Slot, ticket: u64) -> Option<&Lock> {
 }
 
 fn wakeup_token(tables: &SlotTables, place: &Lock) -> u64 {
-    content_hash::of_counters(
-        tables.context().rules,
-        [place.owner, place.home_slot.number().into()],
-    )
+    let counters = [place.owner, place.home_slot.number().into()];
+    content_hash::of_counters(tables.context().rules, counters)
 }
 
 /// Returns the keys that a queue entry still waits for, each with whether the blocking lock's lease has expired.

@@ -1,3 +1,4 @@
+mod fixture;
 mod model;
 
 use std::collections::BTreeSet;
@@ -12,45 +13,21 @@ use crate::{Answer, Command, Operation, Restorer, SESSION_IDLE_MAX, Snapshot};
 
 const GROUP: GroupId = GroupId(3);
 
-impl Machine {
-    /// Gives reads the current log entry's memory budget, and limits their replies to the state's size.
-    pub(crate) fn use_entry_limit_for_reads(&mut self) {
-        let bytes = self.tables().memory();
-        let room = Budget::new(self.budget.size_limit, &self.limits, bytes, 0);
-        (self.state_mut().read_budget, self.state_mut().read_reply_bytes_max) = (room, bytes);
-    }
-
-    /// Takes the largest memory requirement of the stopped commands, in bytes.
-    pub(crate) fn take_needed_memory_bytes(&mut self) -> Option<u64> {
-        self.take_memory_need().map(|need| need.bytes)
-    }
-
-    /// Like [`Self::call`], with chunked replies enabled if `owner` is given.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
-    pub(crate) fn call_with_owner(
-        &self,
-        owner: Option<Owner>,
-        slot: Slot,
-        call: &[u8],
-    ) -> Result<(Status, Vec<u8>), WrongSlot> {
-        let answer = self.answer_call(owner, slot, call);
-        if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
-    }
-}
-
 /// Returns all slots but every fifth.
 fn owned_slots() -> SlotSet {
     SlotSet::full().iter().filter(|slot| slot.number() % 5 != 0).collect()
+}
+
+fn new_machine() -> Machine {
+    Machine::new(GROUP, &owned_slots())
 }
 
 fn snapshot_chunks(snapshot: &mut Snapshot, about_bytes: usize) -> Vec<Vec<u8>> {
     std::iter::from_fn(|| snapshot.next_chunk(about_bytes)).collect()
 }
 
-fn restore(chunks: &[Vec<u8>]) -> Machine {
-    let mut restore = Restorer::new(GROUP);
+fn restore(group: GroupId, chunks: &[Vec<u8>]) -> Machine {
+    let mut restore = Restorer::new(group);
     for chunk in chunks {
         restore.read_chunk(chunk).expect("as it was written");
     }
@@ -61,8 +38,7 @@ fn restore(chunks: &[Vec<u8>]) -> Machine {
 fn machine_matches_the_reference_model() {
     let mut seen = BTreeSet::new();
     for seed in 0..30 {
-        let (mut machine, mut model) =
-            (Machine::new(GROUP, &owned_slots()), Model::new(&owned_slots()));
+        let (mut machine, mut model) = (new_machine(), Model::new(&owned_slots()));
         let mut histories = EntryGenerator::new(seed);
         for _ in 0..600 {
             let entry = histories.next_entry();
@@ -97,7 +73,7 @@ fn machine_matches_the_reference_model() {
 #[test]
 fn replica_restored_from_a_snapshot_is_identical() {
     for seed in 0..20 {
-        let mut machine = Machine::new(GROUP, &owned_slots());
+        let mut machine = new_machine();
         let mut histories = EntryGenerator::new(seed);
         for _ in 0..300 {
             apply(&mut machine, &histories.next_entry());
@@ -112,7 +88,7 @@ fn replica_restored_from_a_snapshot_is_identical() {
             apply(&mut machine, missed.last().expect("just pushed"));
         }
 
-        let mut other = restore(&pieces);
+        let mut other = restore(GROUP, &pieces);
         assert_eq!(other.state_hash(), other.recomputed_state_hash(), "seed {seed}");
         let restored = (other.applied(), other.state_hash(), other.bytes());
         assert_eq!(restored, frozen, "seed {seed}");
@@ -133,7 +109,7 @@ fn replica_restored_from_a_snapshot_is_identical() {
 
 #[test]
 fn state_hash_covers_every_part_of_the_state() {
-    let mut machine = Machine::new(GROUP, &owned_slots());
+    let mut machine = new_machine();
     let mut seen =
         vec![machine.state_hash(), Machine::new(GroupId(4), &owned_slots()).state_hash()];
     let mut changed = |machine: &Machine, what: &str| {
@@ -147,9 +123,7 @@ fn state_hash_covers_every_part_of_the_state() {
     changed(&machine, "session");
     let put = |machine: &mut Machine, sequence: u64, key: &[u8], value: &[u8]| {
         let mut batch = machine.begin_batch(session, Sequence(1)).expect("open");
-        let place = Position { index: batch.log_index, position: 0 };
-        let operation = Operation::Put { key, value };
-        batch.apply(place, Some(Command { sequence: Sequence(sequence), operation }))
+        batch.apply_op(0, sequence, Operation::Put { key, value })
     };
     put(&mut machine, 1, b"k", b"ab");
     changed(&machine, "key");
@@ -176,7 +150,7 @@ fn state_hash_covers_every_part_of_the_state() {
 #[test]
 fn batched_commands_match_commands_applied_singly() {
     let mut random = fastrand::Rng::with_seed(3);
-    let mut machines = [Machine::new(GROUP, &owned_slots()), Machine::new(GROUP, &owned_slots())];
+    let mut machines = [new_machine(), new_machine()];
     let keys: Vec<String> =
         (0..60).map(|number| format!("{{tag{}}}{number}", number % 3)).collect();
     let mut sequence = 0;
@@ -192,17 +166,15 @@ fn batched_commands_match_commands_applied_singly() {
             Some(Command { sequence: Sequence(sequence), operation })
         });
         let commands: Vec<_> = commands.take(count).collect();
-        let told = machines.each_mut().map(|machine| {
+        let [mut alone, mut together] = machines.each_mut().map(|machine| {
             machine.begin_entry(Index(index), Term(1), WallTime(index));
             if index == 1 {
                 machine.open_session(0).expect("there is room");
             }
             let session = machine.session_views().next().expect("it was opened").id;
-            machine
-                .begin_batch(session, Sequence(sequence.saturating_sub(50).max(1)))
-                .expect("open")
+            let lowest_awaited = Sequence(sequence.saturating_sub(50).max(1));
+            machine.begin_batch(session, lowest_awaited).expect("open")
         });
-        let [mut alone, mut together] = told;
         let one = |(position, command)| alone.apply(Position { position, ..first }, command);
         let expected: Vec<_> = (0..).zip(commands.iter().copied()).map(one).collect();
         let mut answers = Vec::new();
@@ -221,16 +193,12 @@ fn batched_commands_match_commands_applied_singly() {
 
 #[test]
 fn a_command_for_another_groups_slot_is_refused_for_good() {
-    let mut machine = Machine::new(GROUP, &owned_slots());
-    machine.begin_entry(Index(1), Term(1), WallTime(5));
-    let session = machine.open_session(0).expect("there is room");
+    let (mut machine, session) = new_machine().with_session(WallTime(5));
     let key = &b""[..];
     assert_eq!((Slot::of_key(key).number(), machine.get(key)), (0, Err(WrongSlot)));
     let mut batch = machine.begin_batch(session, Sequence(1)).expect("open");
     let operation = Operation::Put { key, value: b"v" };
-    let command = Some(Command { sequence: Sequence(1), operation });
-    let first = batch.apply(Position { index: Index(1), position: 0 }, command);
-    let again = batch.apply(Position { index: Index(1), position: 1 }, command);
+    let [first, again] = [0, 1].map(|position| batch.apply_op(position, 1, operation));
     assert_eq!((first.status, first.duplicate), (Status::WrongSlot, false));
     assert_eq!(again, Answer { duplicate: true, ..first });
     assert_eq!(machine.served_slot_count(), owned_slots().len());
@@ -248,7 +216,7 @@ fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
         };
         let sessions: Vec<_> = (0..).zip(owners).map(open).collect();
         assert_eq!(machine.session_count(), owners.len());
-        let mut machines = [restore(&snapshot_chunks(&mut machine.snapshot(), 4_096)), machine];
+        let mut machines = [machine.clone_via_snapshot(4_096), machine];
         for machine in &mut machines {
             machine.begin_entry(Index(2), Term(1), WallTime(6));
             machine.open_owned_session(SessionOwner::from_words([1, 0, 8]), 0).expect("room");
@@ -262,7 +230,7 @@ fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
 
 #[test]
 fn idle_sessions_are_evicted_identically_on_all_replicas() {
-    let mut machines = [Machine::new(GROUP, &owned_slots()), Machine::new(GROUP, &owned_slots())];
+    let mut machines = [new_machine(), new_machine()];
     for machine in &mut machines {
         machine.begin_entry(Index(1), Term(1), WallTime(5));
         for ordinal in 0..u32::try_from(SESSIONS_MAX).expect("small") {
@@ -271,7 +239,7 @@ fn idle_sessions_are_evicted_identically_on_all_replicas() {
         machine.begin_entry(Index(2), Term(1), WallTime(9));
         assert_eq!(machine.open_session(0), Err(SessionError::Full));
     }
-    machines[1] = restore(&snapshot_chunks(&mut machines[1].snapshot(), 4_096));
+    machines[1] = machines[1].clone_via_snapshot(4_096);
     for machine in &mut machines {
         machine.begin_entry(Index(3), Term(1), WallTime(SESSION_IDLE_MAX.0 + 6));
         machine.open_session(0).expect("all others are idle");
@@ -282,7 +250,7 @@ fn idle_sessions_are_evicted_identically_on_all_replicas() {
 
 #[test]
 fn snapshot_shares_the_host_metadata_of_its_entry() {
-    let mut machine = Machine::new(GROUP, &owned_slots());
+    let mut machine = new_machine();
     machine.begin_entry(Index(1), Term(1), WallTime(5));
     assert_eq!(machine.host_metadata(), &Bytes::new());
     let bytes = vec![9; 200_000];
@@ -293,7 +261,7 @@ fn snapshot_shares_the_host_metadata_of_its_entry() {
     machine.set_host_metadata(Bytes::copy_of(b"later"));
     let pieces = snapshot_chunks(&mut snapshot, 1_000);
     assert!(pieces.iter().all(|piece| piece.len() < 70_000), "written in parts");
-    let restored = restore(&pieces);
+    let restored = restore(GROUP, &pieces);
     assert_eq!((restored.state_hash(), &restored.host_metadata()[..]), (hash, &bytes[..]));
     assert_eq!(machine.state_hash(), machine.recomputed_state_hash());
 }
@@ -302,20 +270,16 @@ fn snapshot_shares_the_host_metadata_of_its_entry() {
 #[should_panic(expected = "an annex of 14680065 bytes")]
 fn oversized_host_metadata_panics() {
     let bytes = vec![0; sunstar_base::limits::ANNEX_MAX + 1];
-    Machine::new(GROUP, &owned_slots()).set_host_metadata(Bytes::copy_of(&bytes));
+    new_machine().set_host_metadata(Bytes::copy_of(&bytes));
 }
 
 #[test]
 fn writing_a_snapshot_releases_shared_data() {
-    let mut machine = Machine::new(GROUP, &owned_slots());
-    machine.begin_entry(Index(1), Term(1), WallTime(5));
-    let session = machine.open_session(0).expect("there is room");
+    let (mut machine, session) = new_machine().with_session(WallTime(5));
     let mut batch = machine.begin_batch(session, Sequence(1)).expect("open");
     for sequence in 1..=500 {
         let key = format!("key-{sequence}");
-        let operation = Operation::Put { key: key.as_bytes(), value: b"v" };
-        let command = Some(Command { sequence: Sequence(sequence), operation });
-        batch.apply(Position { index: Index(1), position: 0 }, command);
+        batch.apply_op(0, sequence, Operation::Put { key: key.as_bytes(), value: b"v" });
     }
     let mut snapshot = machine.snapshot();
     let shared = |machine: &Machine| {
@@ -333,7 +297,7 @@ fn writing_a_snapshot_releases_shared_data() {
 #[test]
 #[should_panic(expected = "entry 4 begun after 4")]
 fn an_entry_applied_twice_is_a_bug() {
-    let mut machine = Machine::new(GROUP, &owned_slots());
+    let mut machine = new_machine();
     machine.begin_entry(Index(4), Term(1), WallTime(5));
     machine.begin_entry(Index(4), Term(1), WallTime(5));
 }

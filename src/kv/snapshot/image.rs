@@ -114,30 +114,26 @@ impl GarbageQueue {
 #[cfg(test)]
 mod tests {
     use sunstar_base::call::call_of;
-    use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
+    use sunstar_base::{GroupId, Sequence, SessionId, Slot, SlotSet, WallTime};
 
     use super::*;
-    use crate::{Command, Operation, Position, SNAPSHOT_PAGES};
+    use crate::{Operation, SNAPSHOT_PAGES};
 
     struct TestWriter(Machine, SessionId, u64);
 
     impl TestWriter {
         fn new() -> Self {
-            let mut machine = Machine::new(GroupId(1), &SlotSet::full());
-            machine.begin_entry(Index(1), Term(1), WallTime(1));
-            let session = machine.open_session(0).expect("there is room");
+            let (machine, session) =
+                Machine::new(GroupId(1), &SlotSet::full()).with_session(WallTime(1));
             Self(machine, session, 0)
         }
 
         fn call(&mut self, words: &[&[u8]]) {
             self.2 += 1;
-            let (sequence, call) = (Sequence(self.2), call_of(words.iter().copied()));
+            let call = call_of(words);
             let operation = Operation::Call { slot: Slot::of_key(words[1]), call: &call };
-            let mut batch = self.0.begin_batch(self.1, sequence).expect("open");
-            batch.apply(
-                Position { index: Index(1), position: 0 },
-                Some(Command { sequence, operation }),
-            );
+            let mut batch = self.0.begin_batch(self.1, Sequence(self.2)).expect("open");
+            batch.apply_op(0, self.2, operation);
         }
 
         /// Returns the memory that only `image` keeps alive, as a percentage of the state's size.

@@ -62,25 +62,21 @@ impl GarbageQueue {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::{GroupId, Index, Sequence, SlotSet, Term, WallTime};
+    use sunstar_base::{GroupId, Sequence, SlotSet, WallTime};
 
     use super::*;
-    use crate::{Command, Operation, Position};
+    use crate::Operation;
 
     const GROUP: GroupId = GroupId(1);
 
     fn machine_with_keys(keys: u64) -> Machine {
-        let mut machine = Machine::new(GROUP, &SlotSet::full());
-        let (index, position) = (Index(1), 0);
-        machine.begin_entry(index, Term(1), WallTime(1));
-        let session = machine.open_session(0).expect("there is room");
+        let (mut machine, session) =
+            Machine::new(GROUP, &SlotSet::full()).with_session(WallTime(1));
         for key in 1..=keys {
             // Put half of the keys in one slot.
             let name = if key % 2 == 0 { format!("{{t}}{key}") } else { format!("{key}") };
             let operation = Operation::Put { key: name.as_bytes(), value: &[7; 40] };
-            let mut batch = machine.begin_batch(session, Sequence(key)).expect("open");
-            let command = Command { sequence: Sequence(key), operation };
-            batch.apply(Position { index, position }, Some(command));
+            machine.begin_batch(session, Sequence(key)).expect("open").apply_op(0, key, operation);
         }
         machine
     }
@@ -92,11 +88,8 @@ mod tests {
             let before = remains.key_count();
             let more = remains.free(keys_max);
             // Keys are freed in blocks of eight, so a step may exceed its limit by that many.
-            assert!(
-                before - remains.key_count() <= keys_max + 8,
-                "{before} to {}",
-                remains.key_count()
-            );
+            let after = remains.key_count();
+            assert!(before - after <= keys_max + 8, "{before} to {after}");
             steps += 1;
             assert!(steps < 100_000, "ends");
             if !more {

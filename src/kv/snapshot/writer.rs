@@ -211,15 +211,14 @@ impl Snapshot {
         self.written_hash = self.written_hash.wrapping_add(hash_of_state(slot, state));
         match state {
             SlotState::Absent | SlotState::Served => {}
-            SlotState::Frozen { log_index: since } => {
-                encode(out, kind::FROZEN_SLOT, &[slot.number()], &[since.0])
+            SlotState::Frozen { log_index } => {
+                encode(out, kind::FROZEN_SLOT, &[slot.number()], &[log_index.0]);
             }
-            SlotState::Arriving(Import { id: since, next, hash, is_final, round_done }) => {
-                encode(out, kind::IMPORTING, &[slot.number()], &[since.0, next, hash]);
-                out.push(
-                    (u8::from(is_final) * flag::FINAL_ROUND)
-                        | (u8::from(round_done) * flag::ROUND_COMPLETE),
-                );
+            SlotState::Arriving(Import { id, next, hash, is_final, round_done }) => {
+                encode(out, kind::IMPORTING, &[slot.number()], &[id.0, next, hash]);
+                let flags = (u8::from(is_final) * flag::FINAL_ROUND)
+                    | (u8::from(round_done) * flag::ROUND_COMPLETE);
+                out.push(flags);
             }
         }
         Slot::new(slot.number() + 1)
@@ -260,12 +259,8 @@ impl Snapshot {
         let Some((place, sequence, result)) = session.result_from(from) else {
             return NextRecord::Session(at + 1);
         };
-        encode(
-            out,
-            kind::CACHED_RESULT,
-            &[],
-            &[sequence.0, result.number.cast_unsigned(), result.index.0],
-        );
+        let words = [sequence.0, result.number.cast_unsigned(), result.index.0];
+        encode(out, kind::CACHED_RESULT, &[], &words);
         out.extend_from_slice(&result.position.to_le_bytes());
         out.push(result.status.code());
         if let Some(reply) = session.reply(sequence) {

@@ -256,10 +256,10 @@ impl<'a> BlockingPop<'a> {
             Id::SortedSet(_) => Kind::SortedSet,
             _ => return None,
         };
-        let mut keys: Vec<_> = call.keys().collect();
-        let destination = keys.pop_if(|_| matches!(id, Id::BLMOVE | Id::BRPOPLPUSH));
-        let (database, source) = (call.scope.database, keys.pop()?);
-        Some(Self { kind, database, source, prior_keys: keys, destination })
+        let mut prior_keys: Vec<_> = call.keys().collect();
+        let destination = prior_keys.pop_if(|_| matches!(id, Id::BLMOVE | Id::BRPOPLPUSH));
+        let (database, source) = (call.scope.database, prior_keys.pop()?);
+        Some(Self { kind, database, source, prior_keys, destination })
     }
 
     fn queue_id(&self) -> u64 {

@@ -49,10 +49,8 @@ pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter
             if !line.contains(member) {
                 let last = line.len().checked_sub(1).map_or(0.0, |rank| line.at(rank).score());
                 let is_first = is_planted(PlantedBug::NewestWaiterFirst) && !line.is_empty();
-                line.set_score(
-                    member,
-                    if is_first { line.at(0).score() - 1.0 } else { last + 1.0 },
-                );
+                let score = if is_first { line.at(0).score() - 1.0 } else { last + 1.0 };
+                line.set_score(member, score);
             }
         });
         cursor.set_expiry(expiry);

@@ -139,7 +139,7 @@ fn start_wait(
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let Some(Wait { queue_ids: lines, stream_positions: positions, deadline }) =
+    let Some(Wait { queue_ids: queues, stream_positions: stream_ids, deadline }) =
         try_command(space, command, Attempt::First, reply)?
     else {
         return Ok(());
@@ -151,13 +151,9 @@ fn start_wait(
     if call.len() > COMMAND_BYTES_MAX {
         return Err(static_error("ERR the keys to wait for exceed 256 KiB"));
     }
-    ensure_capacity(space, &lines)?;
-    enqueue_and_reply(
-        space,
-        name,
-        Waiter { deadline, queues: lines, stream_ids: positions, call, ..Waiter::default() },
-        reply,
-    );
+    ensure_capacity(space, &queues)?;
+    let waiter = Waiter { deadline, queues, stream_ids, call, ..Waiter::default() };
+    enqueue_and_reply(space, name, waiter, reply);
     Ok(())
 }
 

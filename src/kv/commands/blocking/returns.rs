@@ -115,13 +115,13 @@ fn return_to_list(
     line: u64,
     end: End,
     elements: &[&[u8]],
-    stamp: PopOrder,
+    popped_at: PopOrder,
 ) -> bool {
     let is_last = end == End::Last;
     let name = [&locate_queue(line).1[..], &[u8::from(is_last)]].concat();
     let mut run = returned_at(space, &name, key, is_last);
     let earlier =
-        run.iter().take_while(|it| it.popped_at < stamp && stamp < it.returned_at).count();
+        run.iter().take_while(|it| it.popped_at < popped_at && popped_at < it.returned_at).count();
     let mut command = vec![if is_last { b"RPUSH" } else { &b"LPUSH"[..] }, key];
     command.extend(elements.iter().rev());
     if space.call(&command, &mut Reply::default()).is_err() {
@@ -136,11 +136,8 @@ fn return_to_list(
         });
     }
     let put_back = pop_order(space, 0);
-    let note = |value: &&[u8]| PushedBack {
-        popped_at: stamp,
-        returned_at: put_back,
-        hash: hash_of(value),
-    };
+    let note =
+        |value: &&[u8]| PushedBack { popped_at, returned_at: put_back, hash: hash_of(value) };
     run.splice(earlier..earlier, elements.iter().take(TRACKED_ELEMENTS_MAX).map(note));
     let words = run.iter().take(TRACKED_ELEMENTS_MAX);
     let words =

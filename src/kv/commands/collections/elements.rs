@@ -152,7 +152,7 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         match *options.split_off_first().ok_or(SYNTAX)? {
             given if is_arg(word, "COUNT") && parse_int(given)? > 0 => {
-                count = abs_usize(parse_int(given)?)
+                count = abs_usize(parse_int(given)?);
             }
             given if is_arg(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
             _ => return Err(SYNTAX),

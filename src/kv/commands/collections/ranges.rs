@@ -45,13 +45,8 @@ pub(super) fn zrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let query = RangeQuery::parse(args.id(), &args[2..])?;
     let set = space.look_up_collection(args[1], SortedSet)?;
     let ranks = query.ranks(&set);
-    elements::reply_list(
-        reply,
-        SortedSet,
-        query.with_scores,
-        ranks.len(),
-        set.walk(ranks, query.reverse),
-    )
+    let count = ranks.len();
+    elements::reply_list(reply, SortedSet, query.with_scores, count, set.walk(ranks, query.reverse))
 }
 
 pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -180,10 +175,8 @@ impl<'a> Endpoint<'a> {
     fn parse_score(text: &[u8], is_max: bool) -> Result<Self, Failure> {
         let excluded = text.strip_prefix(b"(");
         let score = float::parse_lenient(excluded.unwrap_or(text));
-        Ok(Self::Score(
-            score.ok_or(static_error("ERR min or max is not a float"))?,
-            is_max == excluded.is_none(),
-        ))
+        let score = score.ok_or(static_error("ERR min or max is not a float"))?;
+        Ok(Self::Score(score, is_max == excluded.is_none()))
     }
 
     const fn parse_lex(text: &'a [u8], is_max: bool) -> Result<Self, Failure> {

@@ -34,9 +34,7 @@ pub(crate) fn reject(
     reply: &mut Reply,
 ) -> Outcome {
     write_answer(reply, answer)?;
-    reply.push_raw(
-        &WantedKeys { awaited_owner: conflict.owner, keys: vec![conflict.key] }
-            .into_bytes(space.tables()),
-    );
+    let wanted = WantedKeys { awaited_owner: conflict.owner, keys: vec![conflict.key] };
+    reply.push_raw(&wanted.into_bytes(space.tables()));
     Ok(())
 }

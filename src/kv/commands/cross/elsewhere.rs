@@ -261,11 +261,9 @@ fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
     let (options, streams) = args[1..].split_at(args.len() - 1 - 2 * count);
     let (mut found, mut bytes) = (Vec::new(), 0);
     for (&key, &id) in streams.iter().zip(&streams[count..]) {
-        let response = match run_in_slot_of(
-            space,
-            key,
-            &[&[&uppercase_name(args)[..]], options, &[key, id]].concat(),
-        ) {
+        let name = uppercase_name(args);
+        let request = [&[&name[..]], options, &[key, id]].concat();
+        let response = match run_in_slot_of(space, key, &request) {
             // After blocking, the only possible new error is a wrong type, and the reader skips such keys.
             Err(Failure::Error(_)) if space.blocking == Attempt::Last && args.id() == Id::XREAD => {
                 None

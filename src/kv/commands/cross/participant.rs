@@ -174,10 +174,9 @@ pub(crate) fn store(
     bytes: Range<u64>,
 ) -> Outcome {
     space.budget.check(bytes.end, space.adds_data)?;
-    prepared.store(
-        space,
-        if is_planted(PlantedBug::RunNeedsRoom) { 0 } else { bytes.end - bytes.start },
-    );
+    let reserved_bytes =
+        if is_planted(PlantedBug::RunNeedsRoom) { 0 } else { bytes.end - bytes.start };
+    prepared.store(space, reserved_bytes);
     if bytes.is_empty()
         && prepared.all_writes(space.slot).all(|it| only_removes_keys(space, it.writes))
     {

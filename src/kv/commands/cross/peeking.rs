@@ -40,10 +40,8 @@ pub(crate) fn peek(
     call.scope.is_across = true;
     let mut validity = Validity::default();
     let stamp = space.in_scope(space.slot, call.scope, |space| {
-        let first = content_hash::of_counters(
-            space.rules(),
-            [space.log_origin.group.0.into(), space.tables().last_purge()],
-        );
+        let counters = [space.log_origin.group.0.into(), space.tables().last_purge()];
+        let first = content_hash::of_counters(space.rules(), counters);
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
             return Ok(slots_version_stamp(space, first));
         }

@@ -35,10 +35,8 @@ pub(crate) fn take_locks(
     reply: &mut Reply,
 ) {
     let (keeper, tables) = (space.slot, space.tables_mut());
-    let (turn, can_keep) = (
-        QueuePosition::for_ticket(tables, keeper, ticket),
-        !queue::is_migration_queued(tables, keeper),
-    );
+    let turn = QueuePosition::for_ticket(tables, keeper, ticket);
+    let can_keep = !queue::is_migration_queued(tables, keeper);
     let is_free = |key: KeyLock| {
         can_keep
             && key.slot().is_some_and(|slot| {

@@ -101,13 +101,8 @@ pub(crate) fn try_commit(
         return outcome;
     }
     if needs.is_empty() {
-        return commit(
-            space,
-            &proposal.transaction,
-            &remote_requests,
-            outcome.map(|()| response),
-            reply,
-        );
+        let outcome = outcome.map(|()| response);
+        return commit(space, &proposal.transaction, &remote_requests, outcome, reply);
     }
     space.roll_back(savepoint);
     if locks_primary {

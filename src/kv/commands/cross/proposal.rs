@@ -52,11 +52,8 @@ impl TxnStep {
 
     pub(crate) fn queue_position(&self, space: &Keyspace<'_>) -> QueuePosition {
         let Transaction { since, nonce, .. } = self.transaction;
-        QueuePosition::for_ticket(
-            space.tables(),
-            space.slot,
-            self.ordering.map_or(lock_queue_ticket(since, nonce), |it| it.ticket),
-        )
+        let ticket = self.ordering.map_or(lock_queue_ticket(since, nonce), |it| it.ticket);
+        QueuePosition::for_ticket(space.tables(), space.slot, ticket)
     }
 
     /// Returns the initial lock-tracking state for the transaction's commands. The owner of a slot range has waited for
@@ -197,10 +194,9 @@ impl TxnStep {
         reply: &mut Reply,
     ) {
         if self.ordering.is_some() {
-            reply.push_raw(
-                &Times { now: space.unix_ms(), ran_at: prepared.context.unix_ms(), validity }
-                    .to_bytes(),
-            );
+            let times =
+                Times { now: space.unix_ms(), ran_at: prepared.context.unix_ms(), validity };
+            reply.push_raw(&times.to_bytes());
         }
     }
 }

@@ -77,14 +77,8 @@ pub(super) fn run_lock_call(
             let is_command = matches!(call, LockCall::QueueCommands(..));
             let kind = if is_command { LockKind::QueuedCommand } else { LockKind::QueuedLock };
             let wanted = WantedKeys::decode(keys).ok_or(MALFORMED)?;
-            reply.push_raw(&queue::enqueue(
-                space.tables_mut(),
-                slot,
-                kind,
-                ticket,
-                arrival,
-                wanted,
-            ));
+            let answer = queue::enqueue(space.tables_mut(), slot, kind, ticket, arrival, wanted);
+            reply.push_raw(&answer);
         }
         LockCall::LeaveQueue(ticket) => {
             queue::dequeue(space.tables_mut(), slot, ticket);
@@ -94,9 +88,9 @@ pub(super) fn run_lock_call(
             let list = |bytes| KeyLock::read_list(bytes).ok_or(MALFORMED);
             pipelines::take_locks(space, nonce, ticket, list(keys)?, &list(repeated_keys)?, reply);
         }
-        LockCall::WatchOnce { id, remaining_ms: left_ms, token, sequence } => {
+        LockCall::WatchOnce { id, remaining_ms, token, sequence } => {
             let ready = once::skips_execution(space, token, sequence).then_some(0);
-            blocking::answer_watcher(space, id, left_ms, ready, reply);
+            blocking::answer_watcher(space, id, remaining_ms, ready, reply);
         }
         LockCall::Watch { id, start, left_ms, command } => {
             let ready = blocking::watch(space, id, start, left_ms == 0, command)?;

@@ -123,13 +123,8 @@ fn find_in_area<'a>(
         work::check_limits(visited)?;
         sunstar_meter::charge(40);
         let (name, score) = (element.name, element.score());
-        found.extend(
-            area.distance_within(centre, Point::from_score(score)).map(|distance| Match {
-                name,
-                score,
-                distance,
-            }),
-        );
+        let distance = area.distance_within(centre, Point::from_score(score));
+        found.extend(distance.map(|distance| Match { name, score, distance }));
         if query.has_any_option && found.len() == count {
             break;
         }
@@ -137,10 +132,10 @@ fn find_in_area<'a>(
     let wants_nearest = query.results_max.is_some() && !query.has_any_option;
     match query.is_ascending.or(wants_nearest.then_some(true)) {
         Some(true) => {
-            work::sort_by(&mut found, |one, other| one.distance.total_cmp(&other.distance))
+            work::sort_by(&mut found, |one, other| one.distance.total_cmp(&other.distance));
         }
         Some(false) => {
-            work::sort_by(&mut found, |one, other| other.distance.total_cmp(&one.distance))
+            work::sort_by(&mut found, |one, other| other.distance.total_cmp(&one.distance));
         }
         None => {}
     }

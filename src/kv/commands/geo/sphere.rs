@@ -97,19 +97,15 @@ impl Point {
 
     /// Returns the point's 52-bit geohash, which is its sorted set score.
     pub(super) fn hash(self) -> u64 {
-        interleave(
-            LONGITUDE.cell_index(self.longitude, BITS),
-            LATITUDE_AXIS.cell_index(self.latitude, BITS),
-        )
+        let column = LONGITUDE.cell_index(self.longitude, BITS);
+        interleave(column, LATITUDE_AXIS.cell_index(self.latitude, BITS))
     }
 
     /// Returns the standard geohash string, with latitudes up to ±90°. Only ten of its characters are significant.
     pub(super) fn geohash(self) -> [u8; 11] {
         const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-        let hash = interleave(
-            LONGITUDE.cell_index(self.longitude, BITS),
-            Axis(90.0).cell_index(self.latitude, BITS),
-        );
+        let column = LONGITUDE.cell_index(self.longitude, BITS);
+        let hash = interleave(column, Axis(90.0).cell_index(self.latitude, BITS));
         std::array::from_fn(|at| LETTERS[(hash >> 2 << 5 >> (50 - 5 * at) & 31) as usize])
     }
 

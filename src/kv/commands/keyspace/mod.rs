@@ -90,12 +90,8 @@ fn randomkey(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_entries(entries_in_range(space))?;
-    write_keys(
-        space,
-        all_slots(space)?,
-        &ScanArgs::parse(&[b"MATCH", args[1]], space.rules())?,
-        reply,
-    )
+    let slots = all_slots(space)?;
+    write_keys(space, slots, &ScanArgs::parse(&[b"MATCH", args[1]], space.rules())?, reply)
 }
 
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {

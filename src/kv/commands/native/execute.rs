@@ -169,13 +169,8 @@ mod tests {
         tables.set_log_context(LogContext { rules, ..LogContext::default() });
         let outcomes = operations.iter().map(|operation| execute(&mut tables, operation)).collect();
         let key = operations[0].key();
-        (
-            outcomes,
-            tables
-                .live_entry(Slot::of_key(key), Name::of_key(key))
-                .and_then(Entry::text)
-                .map(StrRef::to_vec),
-        )
+        let entry = tables.live_entry(Slot::of_key(key), Name::of_key(key));
+        (outcomes, entry.and_then(Entry::text).map(StrRef::to_vec))
     }
 
     #[test]
@@ -238,18 +233,8 @@ mod tests {
         let add = |delta| Operation::Increment { key, delta };
         let (outcomes, held) =
             run(&[add(-5), add(i64::MIN), add(6), add(i64::MAX), add(i64::MAX - 1), add(0)]);
-        let max = (Status::Ok, i64::MAX);
-        assert_eq!(
-            outcomes,
-            [
-                (Status::Ok, -5),
-                (Status::Overflow, 0),
-                (Status::Ok, 1),
-                (Status::Overflow, 0),
-                max,
-                max
-            ]
-        );
+        let (max, overflow) = ((Status::Ok, i64::MAX), (Status::Overflow, 0));
+        assert_eq!(outcomes, [(Status::Ok, -5), overflow, (Status::Ok, 1), overflow, max, max]);
         assert_eq!(held, Some(i64::MAX.to_string().into_bytes()));
         // Only the canonical decimal form counts as a number.
         for value in [&b"1x"[..], b"", b" 1", b"007", b"+7", b"-0"] {

@@ -194,11 +194,8 @@ impl MultiSlotExecutor<'_> {
         for key in targets {
             let entry = self.keyspace().entry(key).cloned();
             if entry.is_none() || is_written(entry.as_ref()) {
-                let parcel = transfer_value(
-                    self.run,
-                    &ValueLocation::Local(entry, self.run.groups.time()),
-                    key,
-                )?;
+                let location = ValueLocation::Local(entry, self.run.groups.time());
+                let parcel = transfer_value(self.run, &location, key)?;
                 store_value(self.run, DatabaseKey { database: self.database, key }, parcel, args)?;
             }
         }
@@ -259,11 +256,8 @@ impl MultiSlotExecutor<'_> {
         }
         // A dummy member that is not in `base` keeps the key from being empty, without affecting the result.
         let longest = members.iter().map(|it| it.len()).max().unwrap_or(0);
-        add_member(
-            &mut found,
-            &vec![0; longest + 1],
-            if kind == Kind::Set { b":1" } else { b",0" },
-        )?;
+        let member_reply = if kind == Kind::Set { b":1" } else { b",0" };
+        add_member(&mut found, &vec![0; longest + 1], member_reply)?;
         self.keyspace().store_collection(key, found);
         Ok(())
     }

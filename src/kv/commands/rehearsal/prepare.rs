@@ -183,11 +183,8 @@ impl<'a> CommitPlans<'a> {
         let plans = pairs.iter().map(|&[mut slot, body]| {
             let slot =
                 if slot.len() == size_of::<u16>() { take_slot(&mut slot)? } else { return None };
-            Some((
-                slot,
-                CommitPlan::decode(space, &arguments_of(body)?)
-                    .filter(|it| it.context.is_some())?,
-            ))
+            let plan = CommitPlan::decode(space, &arguments_of(body)?);
+            Some((slot, plan.filter(|it| it.context.is_some())?))
         });
         plans.collect::<Option<_>>().map(Self::PerSlot)
     }

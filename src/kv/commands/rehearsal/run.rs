@@ -291,11 +291,8 @@ impl Trial {
             } else {
                 let entries = self.copies.tables.find_in_dbs(Slot::of_key(key), key);
                 let entries = entries.map(|(database, entry)| (database, entry.clone())).collect();
-                cache.insert(
-                    key,
-                    KeyValues { hash: hash_key(&self.copies.tables, key), entries },
-                    at,
-                );
+                let values = KeyValues { hash: hash_key(&self.copies.tables, key), entries };
+                cache.insert(key, values, at);
             }
         }
     }
@@ -422,10 +419,8 @@ impl Trial {
         for key in keys {
             self.key_info_mut(key).remote_cost.iter_mut().for_each(|(_, rounds)| *rounds += 1);
             if writes {
-                push_query(
-                    &mut queries,
-                    &[KEY_INFO, key, &self.round_trip_cost_bytes().to_le_bytes()],
-                );
+                let query = [KEY_INFO, key, &self.round_trip_cost_bytes().to_le_bytes()];
+                push_query(&mut queries, &query);
             }
         }
         self.groups.participant(slot).keeps_scratch_copy |= writes;
@@ -472,10 +467,8 @@ impl Trial {
         for key in keys {
             let known = self.keys.get_mut(*key).expect("it was met");
             if !known.is_loaded {
-                push_query(
-                    &mut own.to_load,
-                    &[QUERY_LOAD_KEY, key, &known.state_hash.to_le_bytes()],
-                );
+                let query = [QUERY_LOAD_KEY, key, &known.state_hash.to_le_bytes()];
+                push_query(&mut own.to_load, &query);
                 known.is_loaded = own.keeps_scratch_copy;
             }
         }
@@ -557,10 +550,8 @@ impl Trial {
         if distant.replace((cost, distant.map_or(0, |(_, rounds)| rounds))).is_none() {
             let held: Vec<_> = self.copies.tables.find_in_dbs(slot, key).map(|it| it.0).collect();
             for database in held {
-                self.copies
-                    .tables
-                    .raw_cursor(slot, Name { database, ..Name::of_key(key) })
-                    .remove();
+                let name = Name { database, ..Name::of_key(key) };
+                self.copies.tables.raw_cursor(slot, name).remove();
             }
         }
     }

@@ -100,12 +100,9 @@ pub(super) fn store_value(
         run.drop_copy(target.key, total_bytes);
     }
     let clock_and_expiry = clock_and_expiry.map(u64::to_le_bytes);
-    plan_write(
-        run,
-        target,
-        &[STORE_VALUE_REQUEST, target.key, clock_and_expiry.as_flattened(), &encoding, &value],
-        args,
-    )
+    let request =
+        [STORE_VALUE_REQUEST, target.key, clock_and_expiry.as_flattened(), &encoding, &value];
+    plan_write(run, target, &request, args)
 }
 
 pub(super) fn remove_source(run: &mut Trial, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {

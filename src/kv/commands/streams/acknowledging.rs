@@ -66,7 +66,7 @@ impl<'a> NackOptions<'a> {
             mode if is_arg(mode, "SILENT") => release.is_silent = true,
             mode if is_arg(mode, "FAIL") => {}
             mode if is_arg(mode, "FATAL") => {
-                release.delivery_count = Some(i64::MAX.cast_unsigned())
+                release.delivery_count = Some(i64::MAX.cast_unsigned());
             }
             _ => return Err(static_error("ERR mode must be SILENT, FAIL, or FATAL")),
         }
@@ -82,10 +82,8 @@ impl<'a> NackOptions<'a> {
             } else if is_arg(word, "FORCE") {
                 release.is_forced = true;
             } else {
-                return Err(formatted(format!(
-                    "ERR Unrecognized XNACK option '{}'",
-                    truncate_for_error(word)
-                )));
+                let option = truncate_for_error(word);
+                return Err(formatted(format!("ERR Unrecognized XNACK option '{option}'")));
             }
         }
         if release.ids.is_empty() {

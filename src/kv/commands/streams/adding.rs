@@ -50,7 +50,7 @@ pub(super) fn xadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (last, mut added, mut deleted) = (ids::parse(args[2], 0)?, None, None);
+    let (last_id, mut added, mut deleted) = (ids::parse(args[2], 0)?, None, None);
     let too_small = |what, limit| {
         Err(formatted(format!("ERR The {what} specified in XSETID is smaller than {limit}")))
     };
@@ -60,7 +60,7 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
                 added = Some(parse_u64(count, "ERR entries_added must be positive")?);
             }
             [word, id] if is_arg(word, "MAXDELETEDID") => match ids::parse(id, 0)? {
-                id if id > last => return too_small("ID", "the provided max_deleted_entry_id"),
+                id if id > last_id => return too_small("ID", "the provided max_deleted_entry_id"),
                 id => deleted = (id != StreamId::ZERO).then_some(id),
             },
             _ => return Err(SYNTAX),
@@ -71,9 +71,9 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         let header = stream.header();
         if stream.is_empty() {
             return Err(NO_KEY_ERROR);
-        } else if last < header.max_deleted_id {
+        } else if last_id < header.max_deleted_id {
             return too_small("ID", "current max_deleted_entry_id");
-        } else if !stream.ranks_after_id(last).is_empty() {
+        } else if !stream.ranks_after_id(last_id).is_empty() {
             return too_small("ID", "the target stream top item");
         }
         let length = stream.entry_ranks().len();
@@ -85,13 +85,13 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
             _ => header.removed,
         };
         stream.set_header(Header {
-            last_id: last,
+            last_id,
             max_deleted_id: deleted.unwrap_or(header.max_deleted_id),
             removed,
         });
-        if last < header.last_id {
+        if last_id < header.last_id {
             // The last ID was lowered, so a consumer group may already be past the IDs of future entries.
-            stream.mark_entries_skipped(last);
+            stream.mark_entries_skipped(last_id);
         }
         reply.ok();
         Ok(())

@@ -111,10 +111,8 @@ impl ClaimOptions {
             } else if let Some(id) = take_value(word, "LASTID", &mut rest) {
                 self.last_id = ids::parse(id, 0)?;
             } else {
-                return Err(formatted(format!(
-                    "ERR Unrecognized XCLAIM option '{}'",
-                    truncate_for_error(word)
-                )));
+                let option = truncate_for_error(word);
+                return Err(formatted(format!("ERR Unrecognized XCLAIM option '{option}'")));
             }
         }
         Ok(())

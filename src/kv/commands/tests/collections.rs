@@ -46,20 +46,16 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
         let (mut rng, mut host) = (fastrand::Rng::with_seed(seed), Host::new());
         let mut taker = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
         let arrival = taker.begin_import(slot()).unwrap();
-        let (mut backup, mut earlier, mut next) =
-            (SlotContent::new(slot()), host.machine.export(slot()).unwrap(), 0);
+        let (mut backup, mut earlier, mut next) = (SlotContent::new(slot()), host.export(), 0);
         for _ in 0..12 {
             let mut twin = host.restored();
             for _ in 0..25 {
                 random_write(&mut twin, &mut rng.clone());
                 random_write(&mut host, &mut rng);
             }
-            assert_eq!(
-                host.machine.state_hash(),
-                twin.machine.recomputed_state_hash(),
-                "seed {seed}"
-            );
-            let later = host.machine.export(slot()).unwrap();
+            let twin_hash = twin.machine.recomputed_state_hash();
+            assert_eq!(host.machine.state_hash(), twin_hash, "seed {seed}");
+            let later = host.export();
             for piece in collect_chunks(later.changes_since(&earlier, arrival, next)) {
                 next = taker.import_chunk(&piece).unwrap().next;
                 backup.apply(&piece).unwrap();
@@ -70,11 +66,9 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
                     .map(|it| it.tables().keys_in(slot(), database));
                 assert_eq!(counted, [keys as u64; 3], "seed {seed}");
             }
-            assert_eq!(
-                (taker.content_hash(), taker.bytes()),
-                (later.content_hash(), later.clone().with_rules(taker.rules()).bytes()),
-                "seed {seed}"
-            );
+            assert_eq!(taker.content_hash(), later.content_hash(), "seed {seed}");
+            let expected_bytes = later.clone().with_rules(taker.rules()).bytes();
+            assert_eq!(taker.bytes(), expected_bytes, "seed {seed}");
             earlier = later;
         }
         assert_eq!(taker.version(), ClusterVersion::SIXTH, "it has taken packed entries");
@@ -82,10 +76,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
             (backup.export_for_restore(1, None), Host::new(), 0_u64);
         for piece in collect_chunks(export.all_chunks(Index::ZERO)) {
             sum = sum.wrapping_add(PieceSummary::parse(&piece).unwrap().put_hash);
-            assert!(
-                target.call(&[&b"LOADSLOT"[..], b"0", &piece]).starts_with("*3"),
-                "seed {seed}"
-            );
+            assert!(target.load_chunk(&piece).starts_with("*3"), "seed {seed}");
         }
         assert_eq!([target.machine.content_hash(), sum], [export.content_hash(); 2], "seed {seed}");
     }
@@ -142,10 +133,7 @@ fn commands_over_a_limit_fail_without_effect() {
         assert!(host.send(command).starts_with("-ERR the reply would exceed"), "{command}");
     }
     let call = call_of(["RPUSH", "{t}a", &(element + "x")]);
-    assert_eq!(
-        host.apply(Operation::Call { slot: slot(), call: &call }).status,
-        Status::ValueTooLarge
-    );
+    assert_eq!(host.apply(call_op(&call)).status, Status::ValueTooLarge);
     assert_eq!(host.restored().send("LLEN {t}a"), ":3");
     fill(&mut host, "SADD {t}s", 0..1_000);
     assert!(host.send(&format!("SUNION{}", " {t}s".repeat(501))).starts_with("-ERR too much work"));
@@ -169,10 +157,8 @@ fn large_collection_is_freed_incrementally_by_its_last_owner() {
         assert!(!host.machine.free_dropped_keys(10), "{command}");
         drop(snapshot);
         assert!(host.machine.unreclaimed_keys() > 0, "{command}");
-        assert!(
-            (10..50).contains(&(0..99).take_while(|_| host.machine.free_dropped_keys(10)).count()),
-            "{command}"
-        );
+        let steps = (0..99).take_while(|_| host.machine.free_dropped_keys(10)).count();
+        assert!((10..50).contains(&steps), "{command}");
     }
 }
 
@@ -196,8 +182,7 @@ fn encoding_matches_the_schema_example() {
     }
     fill(&mut host, "RPUSH {t}q", 0..600);
     host.send("LTRIM {t}q 0 1");
-    let piece =
-        collect_chunks(host.machine.export(slot()).unwrap().all_chunks(Index::ZERO)).concat();
+    let piece = collect_chunks(host.export().all_chunks(Index::ZERO)).concat();
     expect_test::expect_file!["../../../../schema/collections.hex"]
         .assert_eq(&hex_dump::of(&piece));
 }
@@ -211,8 +196,6 @@ fn importing_collections_without_streams_needs_only_version_3() {
     host.assert_replies("HSET {t}hash f v => :1\nZADD {t}sorted 1 m => :1");
     let mut taker = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
     let arrival = taker.begin_import(slot()).unwrap();
-    for piece in collect_chunks(host.machine.export(slot()).unwrap().all_chunks(arrival)) {
-        taker.import_chunk(&piece).unwrap();
-    }
+    taker.import_all(host.export().all_chunks(arrival), 2_000);
     assert_eq!(taker.version(), ClusterVersion::THIRD);
 }

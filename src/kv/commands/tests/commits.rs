@@ -12,9 +12,8 @@ const LARGE_COUNT: usize = 510_000;
 impl Host {
     /// Prepares `requests` in a range with only the slot of `o`, and commits under `limits`. Returns the answer to `RUN`.
     fn commit_in_slot_range(&mut self, requests: &[&str], limits: Limits) -> String {
-        let transaction =
-            Transaction { since: 0, nonce: 1, home: slot(), fence: 0, lease_ms: 100, joins: 0 };
-        let requests = call_of(requests.iter().map(|words| call_of(words.split(' '))));
+        let transaction = Transaction { since: 0, ..transaction(1) };
+        let requests = encode_all(requests);
         let rest = call_of([&requests[..], &other().number().to_le_bytes()]);
         let receipt = self.step(other(), &[Step::Hold.of(&transaction), rest].concat());
         assert!(matches!(Told::read(&receipt), Some(Told::Receipt(_))), "{}", text(&receipt));
@@ -43,11 +42,8 @@ fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
             let local =
                 |call: &[u8]| [&Step::Local.head()[..], &call_of(["ACROSS"]), call].concat();
             let exec = local(&call_of([&b"EXEC"[..], b"0", &flush]));
-            assert_eq!(
-                host.step(slot(), &exec),
-                Told::Foreign.to_bytes(),
-                "its journal is too long"
-            );
+            let answer = host.step(slot(), &exec);
+            assert_eq!(answer, Told::Foreign.to_bytes(), "its journal is too long");
             let done = Told::Committed(Vec::new(), b"+OK\r\n");
             assert_eq!(host.step(slot(), &local(&flush)), done.to_bytes());
         } else {

@@ -108,8 +108,8 @@ fn snapshots_payloads_and_copies_have_all_of_the_groups() {
         host.send(release);
         let (all, mut other) = (host.send(XINFO_FULL), Host::new());
         assert_eq!(host.restored().send(XINFO_FULL), all);
-        assert_eq!(other.call(&[&b"RESTORE"[..], b"{t}s", b"0", &payload_of(&host)]), "+OK");
-        assert_eq!((other.send(XINFO_FULL), payload_of(&other)), (all.clone(), payload_of(&host)));
+        assert_eq!(other.call(&[&b"RESTORE"[..], b"{t}s", b"0", &host.dump("{t}s")]), "+OK");
+        assert_eq!((other.send(XINFO_FULL), other.dump("{t}s")), (all.clone(), host.dump("{t}s")));
         host.assert_replies(
             "COPY {t}s {t}copy => :1\nXGROUP DESTROY {t}s g => :1\nRENAME {t}copy {t}s => +OK",
         );
@@ -178,19 +178,17 @@ fn version_4_rejects_consumer_group_commands() {
          XTRIM {t}s MAXLEN 0 ACKED => -ERR syntax error
          XDEL {t}s 1 => :1",
     );
-    assert_eq!(payload_of(&host)[..6], [15, 0, 0, 1, 0, 0]);
+    assert_eq!(host.dump("{t}s")[..6], [15, 0, 0, 1, 0, 0]);
     let reply =
-        host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &payload_of(&host_with_pending_entries())]);
+        host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &host_with_pending_entries().dump("{t}s")]);
     assert_eq!(reply, "-ERR the type stream with consumer groups is not supported");
-    let (image, mut newest) = (host_with_pending_entries().machine.backup_view(), Host::new());
-    let piece = image.slot_chunks(slot(), None).next_piece(1 << 20).unwrap();
-    let load = [&b"LOADSLOT"[..], b"0", &piece];
-    assert!(host.call(&load).starts_with("-ERR bad piece: it has format 6"));
-    newest.call(&load);
+    let (piece, mut newest) = (host_with_pending_entries().backup_chunk(), Host::new());
+    assert!(host.load_chunk(&piece).starts_with("-ERR bad piece: it has format 6"));
+    newest.load_chunk(&piece);
     assert_eq!(newest.send(XINFO_FULL), host_with_pending_entries().send(XINFO_FULL));
     let mut fifth = Host::at_version(ClusterVersion::FIFTH);
     fifth.assert_replies("XGROUP CREATE {t}s g 0 MKSTREAM => +OK");
-    let piece = fifth.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap();
-    let reply = host.call(&[&b"LOADSLOT"[..], b"0", &piece]);
+    let piece = fifth.backup_chunk();
+    let reply = host.load_chunk(&piece);
     assert!(reply.starts_with("-ERR bad piece: it has format 5"), "{reply}");
 }

@@ -4,7 +4,7 @@ use sunstar_base::call::push_argument;
 use sunstar_txn::{Answer as Told, NO_FENCE, Step, Transaction};
 
 use super::*;
-use crate::{CommitDecisions, SizeLimit, SlotContent};
+use crate::CommitDecisions;
 
 /// A minimal transaction coordinator, whose primary slot is that of `{t}`.
 struct Coordinator {
@@ -26,27 +26,19 @@ impl Host {
 
     /// Runs a command in the slot of the key `o`.
     pub(super) fn remote(&mut self, words: &str) -> String {
-        text(&self.step(other(), &call_of(words.split(' '))))
+        text(&self.step(other(), &encode(words)))
     }
 
     fn stamp(&self, words: &str) -> Vec<u8> {
-        let call = [Step::Stamp.head(), call_of(words.split(' '))].concat();
+        let call = [Step::Stamp.head(), encode(words)].concat();
         self.machine.call(other(), &call).expect("served").1
     }
 }
 
 impl Coordinator {
     fn new(since: u64, commands: &[&str]) -> Self {
-        let transaction = Transaction {
-            since,
-            nonce: since,
-            home: slot(),
-            fence: NO_FENCE,
-            lease_ms: 100,
-            joins: 0,
-        };
-        let mut call = call_of(["EXEC", "0"]);
-        call.extend(call_of(commands.iter().map(|words| call_of(words.split(' ')))));
+        let transaction = Transaction { fence: NO_FENCE, ..transaction(since) };
+        let call = call_of(exec(commands.iter().copied().map(encode)));
         Self { transaction, call, prepared_replies: BTreeMap::new() }
     }
 
@@ -95,10 +87,10 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
     let across = call_of(["ACROSS", "MSET", "{t}b", "1", "o", "1"]);
     let count = call_of(["ACROSS", "KEYSPACE", "DBSIZE"]);
     for operation in [
-        Operation::Call { slot: slot(), call: &count },
+        call_op(&count),
         Operation::Put { key: b"o", value: b"1" },
         Operation::Call { slot: other(), call: &get },
-        Operation::Call { slot: slot(), call: &across },
+        call_op(&across),
     ] {
         let answer = host.apply(operation);
         assert_eq!((answer.status, answer.number), (Status::WrongSlot, 1));
@@ -108,10 +100,7 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
         leader.send(&mut host, step, other());
     }
     leader.send(&mut host, Step::Forget, slot());
-    assert_eq!(
-        (host.remote("GET o"), host.send("MGET {t}a {t}b")),
-        ("$1 2".into(), "*2 $2 -1 _".into())
-    );
+    assert_eq!([host.remote("GET o"), host.send("MGET {t}a {t}b")], ["$1 2", "*2 $2 -1 _"]);
     assert_eq!((host.machine.open_txns().count(), host.machine.key_count()), (0, 2));
 }
 
@@ -172,15 +161,9 @@ fn late_commit_matches_the_prepared_replies() {
     leader.send(&mut host, Step::Run, other());
     let popped: Vec<_> =
         reply.split(' ').filter(|word| members.iter().any(|it| it == word)).skip(1).collect();
-    assert_eq!(
-        host.remote(&format!("SMISMEMBER o {}", popped.join(" "))),
-        "*3 :0 :0 :0",
-        "{reply}"
-    );
-    assert_eq!(
-        (host.remote("SCARD o"), host.remote("GET {o}brief")),
-        (":97".into(), "$1 8".into())
-    );
+    let found = host.remote(&format!("SMISMEMBER o {}", popped.join(" ")));
+    assert_eq!(found, "*3 :0 :0 :0", "{reply}");
+    assert_eq!([host.remote("SCARD o"), host.remote("GET {o}brief")], [":97", "$1 8"]);
 }
 
 #[test]
@@ -188,15 +171,11 @@ fn prepare_reserves_the_memory_needed_to_commit() {
     let (mut host, mut leader) = (Host::new(), Coordinator::new(5, &["SETRANGE o 3000000 x"]));
     leader.prepare(&mut host);
     leader.commit(&mut host);
-    let (held, index) = (host.machine.bytes(), host.machine.applied().0.next());
+    let held = host.machine.bytes();
     assert!(held > 3_000_000);
-    host.machine.begin_entry(index, Term(1), WallTime(host.now_ms * 1_000));
-    host.machine.set_limit(SizeLimit { bytes_max: 1, is_hard: true });
-    let (sequence, call) = (Sequence(host.sequence + 1), Step::Run.of(&leader.transaction));
-    let command = Command { sequence, operation: Operation::Call { slot: other(), call: &call } };
-    let mut batch = host.machine.begin_batch(host.session, sequence).expect("open");
-    assert_eq!(batch.apply(Position { index, position: 0 }, Some(command)).status, Status::Ok);
-    host.sequence += 1;
+    host.begin_limited_entry(|_| 1);
+    let run = Operation::Call { slot: other(), call: &Step::Run.of(&leader.transaction) };
+    assert_eq!(host.apply_in_entry(None, run).status, Status::Ok);
     assert!(host.machine.bytes() <= held);
     assert_eq!(host.remote("STRLEN o"), ":3000001");
 }
@@ -204,19 +183,8 @@ fn prepare_reserves_the_memory_needed_to_commit() {
 #[test]
 fn a_backup_has_all_of_a_transaction_or_nothing() {
     let backed_up = |host: &Host| {
-        let (image, mut decisions) = (host.machine.backup_view(), CommitDecisions::default());
-        let mut contents = [slot(), other()].map(SlotContent::new);
-        for content in &mut contents {
-            let mut pieces = image.slot_chunks(content.slot(), None);
-            while let Some(piece) = pieces.next_piece(100) {
-                decisions.scan_chunk(&piece);
-                content.apply(&piece).expect("as it was made");
-            }
-        }
-        for content in &mut contents {
-            decisions.apply_committed_writes(content);
-        }
-        contents.map(|content| content.digest())
+        host.backup_contents([slot(), other()], &mut CommitDecisions::default())
+            .map(|it| it.digest())
     };
     let (mut host, mut leader) =
         (Host::new(), Coordinator::new(5, &["SET {t}a 1 PX 900", "RPUSH o b", "DEL {o}x"]));
@@ -273,7 +241,7 @@ fn blocking_command_is_resent_if_its_second_slot_is_locked() {
         let before = host.machine.content_hash();
         for step in ["START new", "RENEW old"] {
             let call = call_of(format!("BLOCK {step} ACROSS {command}").split(' '));
-            let answer = host.apply(Operation::Call { slot: slot(), call: &call });
+            let answer = host.apply(call_op(&call));
             assert_eq!((answer.status, host.machine.content_hash()), (Status::WrongSlot, before));
         }
         leader.send(&mut host, Step::Drop, other());

@@ -4,8 +4,8 @@ use sunstar_txn::Step;
 
 use super::locks::lock_call;
 use super::*;
+use crate::Limits;
 use crate::commands::native::direct::{FAST_PATH_WORK_MAX, maybe_execute};
-use crate::{Limits, SizeLimit};
 
 fn random_command(rng: &mut fastrand::Rng) -> String {
     let mut any = |words: &[&str]| words[rng.usize(..words.len())].to_owned();
@@ -46,13 +46,8 @@ fn random_call(rng: &mut fastrand::Rng) -> Vec<u8> {
 
 /// Applies a call in an entry that lets the state grow by `room`.
 fn apply_with_headroom(host: &mut Host, call: &[u8], room: u64) -> Answer {
-    let index = host.machine.applied().0.next();
-    host.machine.begin_entry(index, Term(1), WallTime(host.now_ms * 1_000));
-    host.machine.set_limit(SizeLimit { bytes_max: host.machine.bytes() + room, is_hard: true });
-    host.sequence += 1;
-    let (sequence, operation) = (Sequence(host.sequence), Operation::Call { slot: slot(), call });
-    let mut batch = host.machine.begin_batch(host.session, sequence).expect("open");
-    batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }))
+    host.begin_limited_entry(|used| used + room);
+    host.apply_in_entry(None, call_op(call))
 }
 
 #[test]
@@ -65,16 +60,11 @@ fn fast_path_matches_the_handlers_in_replies_and_state() {
         for step in 0..3_000 {
             let (call, pause_ms) = (random_call(&mut rng), rng.u64(..30));
             let room = [u64::MAX / 2, 200_000, 1_000, 0][rng.usize(..8).saturating_sub(4)];
-            let outcomes = [&mut direct, &mut handled].map(|host| {
+            let [fast, general] = [&mut direct, &mut handled].map(|host| {
                 host.now_ms += pause_ms;
                 (apply_with_headroom(host, &call, room), host.machine.state_hash())
             });
-            assert_eq!(
-                outcomes[0],
-                outcomes[1],
-                "seed {seed}, step {step}: {}",
-                call.escape_ascii()
-            );
+            assert_eq!(fast, general, "seed {seed}, step {step}: {}", call.escape_ascii());
         }
         direct.check_invariants();
     }
@@ -84,8 +74,7 @@ fn fast_path_matches_the_handlers_in_replies_and_state() {
 fn common_set_and_expire_forms_take_the_fast_path() {
     let mut host = Host::new();
     let mut reply = |words: &str| {
-        let call = call_of(words.split(' '));
-        maybe_execute(host.machine.tables_mut(), slot(), &call).map(|reply| text(&reply))
+        maybe_execute(host.machine.tables_mut(), slot(), &encode(words)).map(|reply| text(&reply))
     };
     for words in [
         "SET {t}k v EX 9",

@@ -141,9 +141,7 @@ fn dump_stores_field_deadlines_as_wall_clock_times() {
     let (mut source, mut target) = (host_with_expiring_fields(3), Host::new());
     source.machine.set_wall_clock_offset(7_000_000);
     target.machine.set_wall_clock_offset(8_500_000);
-    let (_, reply) = source.machine.call(slot(), &call_of(["DUMP", "{t}h"])).unwrap();
-    let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
-    let restore = [&b"RESTORE"[..], b"{t}h", b"0", payload];
+    let restore = [&b"RESTORE"[..], b"{t}h", b"0", &source.dump("{t}h")];
     assert_eq!(target.call(&restore), "+OK");
     target.assert_replies("HPEXPIRETIME {t}h FIELDS 3 0 late lasting => *3 :-2 :10000 :-1");
     let refusal = Host::at_version(ClusterVersion::FOURTH).call(&restore);
@@ -156,9 +154,7 @@ fn a_call_that_is_undone_leaves_the_deadlines_as_they_were() {
     host.machine.set_limits(crate::Limits { reply_max: 20, ..crate::Limits::STANDARD });
     let commands =
         ["HPERSIST {t}h FIELDS 3 0 1 2", "HSETEX {t}g PX 1 FIELDS 1 a 1", "HGETALL {t}h"];
-    let mut call = vec![b"EXEC".to_vec(), b"0".to_vec()];
-    call.extend(commands.map(|words| call_of(words.split(' '))));
-    let reply = host.call(&call);
+    let reply = host.call(&exec(commands.map(encode)));
     assert!(reply.starts_with("-EXECABORT") && reply.contains("reply would exceed"), "{reply}");
     assert_eq!(host.machine.next_expiry(), Some(2_000));
     host.now_ms = 2_000;

@@ -2,7 +2,7 @@
 
 use sunstar_txn::dating::{StepParams, Times};
 use sunstar_txn::traces::{self, Trace};
-use sunstar_txn::{Answer as Told, Keepers, Step, Transaction};
+use sunstar_txn::{Answer as Told, Keepers, Step};
 
 use super::cross::other;
 use super::*;
@@ -12,14 +12,6 @@ fn slot_of(key: &str) -> Slot {
     Slot::of_key(key.as_bytes())
 }
 
-fn test_transaction() -> Transaction {
-    Transaction { since: 5, nonce: 5, home: slot(), fence: 0, lease_ms: 100, joins: 0 }
-}
-
-fn requests_of(commands: &[&str]) -> Vec<u8> {
-    call_of(commands.iter().map(|words| call_of(words.split(' '))))
-}
-
 fn key_script(source: &str) -> Vec<u8> {
     call_of([call_of(["RUN", "", "", "", source, "1", "o"])])
 }
@@ -27,7 +19,7 @@ fn key_script(source: &str) -> Vec<u8> {
 impl Host {
     /// Prepares `requests` for the whole group. Returns their replies, or `None` if the group requires per-slot steps.
     fn prepare_group(&mut self, keeper: &str, requests: &[u8]) -> Option<Vec<u8>> {
-        let head = Step::Hold.grouped(&test_transaction(), &StepParams::default());
+        let head = Step::Hold.grouped(&transaction(5), &StepParams::default());
         match Told::read(&self.step(slot_of(keeper), &[head, call_of([requests])].concat())) {
             Some(Told::Receipt(receipt)) => Some(receipt.to_vec()),
             Some(Told::Foreign) => None,
@@ -41,20 +33,40 @@ impl Host {
         for (key, group) in [("o", 2), ("p", 2), ("q", 2), ("u", 1)] {
             keepers.add(slot_of(key), group);
         }
-        let head = Step::TryHolding.grouped(&test_transaction(), &StepParams::default());
+        let head = Step::TryHolding.grouped(&transaction(5), &StepParams::default());
         let rest = call_of([&call_of([receipt])[..], &keepers.to_bytes(), b"EXEC", b"0"]);
-        let answer = self.step(slot(), &[head, rest, requests_of(commands)].concat());
+        let answer = self.step(slot(), &[head, rest, encode_all(commands)].concat());
         let Some(Told::Committed(slots, reply)) = Told::read(&answer) else { panic!("{answer:?}") };
         (slots, text(reply))
     }
 
     fn send_step(&mut self, step: Step, key: &str) {
-        self.step(slot_of(key), &step.of(&test_transaction()));
+        self.step(slot_of(key), &step.of(&transaction(5)));
     }
 
     fn run_in_key_slot(&mut self, words: &str) -> String {
         let key = words.split(' ').nth(1).expect("a key");
-        text(&self.step(slot_of(key), &call_of(words.split(' '))))
+        text(&self.step(slot_of(key), &encode(words)))
+    }
+
+    /// Backs up `slots`, and applies the writes of committed transactions to their contents.
+    pub(super) fn backup_contents<const N: usize>(
+        &self,
+        slots: [Slot; N],
+        decisions: &mut CommitDecisions,
+    ) -> [SlotContent; N] {
+        let (image, mut contents) = (self.machine.backup_view(), slots.map(SlotContent::new));
+        for content in &mut contents {
+            let mut pieces = image.slot_chunks(content.slot(), None);
+            while let Some(piece) = pieces.next_piece(100) {
+                decisions.scan_chunk(&piece);
+                content.apply(&piece).expect("as it was made");
+            }
+        }
+        for content in &mut contents {
+            decisions.apply_committed_writes(content);
+        }
+        contents
     }
 
     fn is_locked(&self, key: &str) -> bool {
@@ -65,12 +77,10 @@ impl Host {
 #[test]
 fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
     let mut host = Host::new();
-    let receipt = host.prepare_group("o", &requests_of(&["INCR o", "INCR p", "INCR p"])).unwrap();
+    let receipt = host.prepare_group("o", &encode_all(&["INCR o", "INCR p", "INCR p"])).unwrap();
     let (slots, reply) = host.commit_grouped(&receipt, &["INCR o", "INCR u", "INCR p", "INCR p"]);
     assert_eq!(reply, "*4 :1 :1 :1 :2");
-    assert!(
-        slots.contains(&other()) && slots.contains(&slot_of("p")) && !slots.contains(&slot_of("u"))
-    );
+    assert_eq!(["o", "p", "u"].map(|key| slots.contains(&slot_of(key))), [true, true, false]);
 
     let mut host = host.restored();
     assert_eq!(host.machine.open_txns().count(), 2, "one prepare, and the decision");
@@ -86,7 +96,7 @@ fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
 #[test]
 fn slots_cannot_migrate_while_a_prepare_record_spans_them() {
     let mut host = Host::new();
-    host.prepare_group("o", &requests_of(&["INCR o", "INCR p"])).unwrap();
+    host.prepare_group("o", &encode_all(&["INCR o", "INCR p"])).unwrap();
     for key in ["o", "p"] {
         assert!(host.machine.freeze_slot(slot_of(key)).is_err(), "{key}");
     }
@@ -97,14 +107,14 @@ fn slots_cannot_migrate_while_a_prepare_record_spans_them() {
     assert!(!host.machine.tables().has_waiters(), "but not for a transaction that was abandoned");
     host.send_step(Step::Drop, "o");
     assert!(host.machine.freeze_slot(slot_of("p")).is_ok());
-    assert_eq!(host.prepare_group("o", &requests_of(&["INCR o", "INCR p"])), None);
+    assert_eq!(host.prepare_group("o", &encode_all(&["INCR o", "INCR p"])), None);
     assert!(!host.is_locked("o"));
 }
 
 #[test]
 fn two_prepare_records_in_one_group_cannot_share_a_slot() {
     let mut host = Host::new();
-    host.prepare_group("p", &requests_of(&["INCR p"])).unwrap();
+    host.prepare_group("p", &encode_all(&["INCR p"])).unwrap();
     assert_eq!(host.prepare_group("o", &key_script("return redis.call('incr', 'p')")), None);
     assert!(host.prepare_group("o", &key_script("return redis.call('incr', 'q')")).is_some());
 }
@@ -145,8 +155,8 @@ fn script_that_cannot_be_prepared_as_writes_has_no_effect() {
 #[test]
 fn a_group_of_version_5_refuses_grouped_steps() {
     let mut host = Host::at_version(ClusterVersion::FIFTH);
-    let head = Step::Hold.grouped(&test_transaction(), &StepParams::default());
-    let answer = host.step(other(), &[head, call_of([requests_of(&["INCR o"])])].concat());
+    let head = Step::Hold.grouped(&transaction(5), &StepParams::default());
+    let answer = host.step(other(), &[head, call_of([encode_all(&["INCR o"])])].concat());
     assert!(answer.starts_with(b"-ERR") && !host.is_locked("o"), "{}", text(&answer));
 }
 
@@ -155,26 +165,14 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
     let slots = ["{t}", "o", "p", "q", "u"].map(slot_of);
     // All backups share one `CommitDecisions`, as consecutive full backup rounds do.
     let mut decisions = CommitDecisions::default();
-    let mut backed_up = |host: &Host| {
-        let (image, mut contents) = (host.machine.backup_view(), slots.map(SlotContent::new));
-        for content in &mut contents {
-            let mut pieces = image.slot_chunks(content.slot(), None);
-            while let Some(piece) = pieces.next_piece(100) {
-                decisions.scan_chunk(&piece);
-                content.apply(&piece).expect("as it was made");
-            }
-        }
-        contents.map(|mut content| {
-            decisions.apply_committed_writes(&mut content);
-            content.digest()
-        })
-    };
+    let mut backed_up =
+        |host: &Host| host.backup_contents(slots, &mut decisions).map(|it| it.digest());
     // The write to `q` covers two edge cases: an empty slot, and a prepare record large enough to be a long string.
     let commands = ["INCR o", "SPOP p", "PEXPIRE p 900", "SETRANGE q 3000000 x", "INCR u"];
     let mut host = Host::new();
     host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9");
     let before = backed_up(&host);
-    let receipt = host.prepare_group("o", &requests_of(&commands[..4])).unwrap();
+    let receipt = host.prepare_group("o", &encode_all(&commands[..4])).unwrap();
     assert_eq!(backed_up(&host), before);
     host.commit_grouped(&receipt, &commands);
     let between = backed_up(&host);
@@ -187,7 +185,7 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
 #[test]
 fn traces_list_the_prepared_writes_of_each_slot() {
     let mut host = Host::new();
-    host.prepare_group("o", &requests_of(&["INCR p", "INCR o", "DEL p"])).unwrap();
+    host.prepare_group("o", &encode_all(&["INCR p", "INCR o", "DEL p"])).unwrap();
     let bytes = traces::encode(crate::commands::cross::traces::collect(host.machine.tables()));
     let found: Vec<_> = traces::decode(&bytes).map(|it| it.1).collect();
     for (key, writes) in [("o", r#"INCR "o""#), ("p", r#"INCR "p", DEL "p""#)] {
@@ -200,14 +198,12 @@ fn traces_list_the_prepared_writes_of_each_slot() {
 #[test]
 fn recovered_slot_copy_commits_only_its_own_writes() {
     let mut host = Host::new();
-    host.prepare_group("o", &requests_of(&["INCR o", "INCR p"])).unwrap();
+    host.prepare_group("o", &encode_all(&["INCR o", "INCR p"])).unwrap();
     let export = host.machine.export(other()).unwrap();
     host.send_step(Step::Run, "o");
     host.machine.discard_slot(other());
-    let mut pieces = export.all_chunks(host.machine.begin_import(other()).unwrap());
-    while let Some(piece) = pieces.next_piece(1_000) {
-        host.machine.import_chunk(&piece).unwrap();
-    }
+    let round = export.all_chunks(host.machine.begin_import(other()).unwrap());
+    host.machine.import_all(round, 1_000);
     assert!(host.machine.has_complete_copy(other()) && !host.is_locked("p"));
     host.machine.force_serve_slot(other());
     host.send_step(Step::Run, "o");
@@ -235,15 +231,12 @@ fn prepared_ttl_reply_is_invalid_if_the_ttl_was_set_later() {
         for words in ["HSET o f v", "HPEXPIRE o 9000 FIELDS 1 f", "PEXPIRE o 9000"] {
             host.run_in_key_slot(words);
         }
-        let step =
-            [Step::Hold.grouped(&test_transaction(), &terms), call_of([requests_of(&[read])])];
+        let step = [Step::Hold.grouped(&transaction(5), &terms), call_of([encode_all(&[read])])];
         Times::from_answer(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
     };
     for read in ["PTTL o", "HPTTL o FIELDS 1 f", "HTTL o FIELDS 1 f"] {
-        assert!(
-            lapses(ClusterVersion::NEWEST, read) && !lapses(ClusterVersion::SIXTH, read),
-            "{read}"
-        );
+        assert!(lapses(ClusterVersion::NEWEST, read), "{read}");
+        assert!(!lapses(ClusterVersion::SIXTH, read), "{read}");
     }
     for read in ["TTL o", "PEXPIRETIME o", "PTTL p"] {
         assert!(!lapses(ClusterVersion::NEWEST, read), "{read} has the same reply at both dates");

@@ -19,17 +19,16 @@ pub(super) fn lock_call(nonce: u64, keys: &[&str]) -> Vec<u8> {
 }
 
 fn test_transaction(since: u64) -> Transaction {
-    Transaction { since, nonce: since, home: slot(), fence: 0, lease_ms: 2_000, joins: 0 }
+    Transaction { lease_ms: 2_000, ..transaction(since) }
 }
 
 /// Lock helpers, which send all their calls to the slot of the key `o`.
 impl Host {
     /// Prepares one command. On a conflict, the error says whether the transaction must yield to an older one.
     fn prepare(&mut self, since: u64, words: &str) -> Result<(), bool> {
-        let requests = call_of([call_of([call_of(words.split(' '))])]);
-        match Told::read(
-            &self.step(other(), &[Step::Hold.of(&test_transaction(since)), requests].concat()),
-        ) {
+        let requests = call_of([call_of([encode(words)])]);
+        let call = [Step::Hold.of(&test_transaction(since)), requests].concat();
+        match Told::read(&self.step(other(), &call)) {
             Some(Told::Receipt(_)) => Ok(()),
             Some(Told::Busy(must_yield)) => Err(must_yield),
             told => panic!("{told:?}"),
@@ -44,13 +43,10 @@ impl Host {
 
     /// Sends a command that conflicts with a lock, then joins the lock queue or renews its entry.
     fn queue_for_lock(&mut self, words: &str) -> Vec<u8> {
-        let refusal =
-            self.apply(Operation::Call { slot: other(), call: &call_of(words.split(' ')) });
+        let refusal = self.apply(Operation::Call { slot: other(), call: &encode(words) });
         assert_eq!(refusal.status, Status::WrongSlot, "{words}");
-        self.step(
-            other(),
-            &LockOp::Enqueue.encode(&[&[7; 8], &refusal.reply.expect("what it wants")]),
-        )
+        let call = LockOp::Enqueue.encode(&[&[7; 8], &refusal.reply.expect("what it wants")]);
+        self.step(other(), &call)
     }
 
     fn try_lock(&mut self, nonce: u64, keys: &[&str]) -> bool {
@@ -63,15 +59,11 @@ fn lock_covers_only_its_keys_even_absent_ones_across_snapshots() {
     let mut host = Host::new();
     assert!(host.prepare(2, "SET {o}a 1").is_ok() && host.try_lock(9, &["{o}b", "c"]));
     let mut host = host.restored();
-    assert_eq!(
-        ["{o}a", "{o}b", "c", "{o}d", "{c}d"].map(|key| host.is_served(key)),
-        [false, false, false, true, true]
-    );
+    let served = ["{o}a", "{o}b", "c", "{o}d", "{c}d"].map(|key| host.is_served(key));
+    assert_eq!(served, [false, false, false, true, true]);
     let tries = [(1, "GET {o}a"), (3, "GET {o}a"), (3, "GET {o}b"), (3, "SET {o}d 2")];
-    assert_eq!(
-        tries.map(|(since, words)| host.prepare(since, words)),
-        [Err(false), Err(true), Err(false), Ok(())]
-    );
+    let outcomes = tries.map(|(since, words)| host.prepare(since, words));
+    assert_eq!(outcomes, [Err(false), Err(true), Err(false), Ok(())]);
     assert_eq!(host.incr_in_pipeline(9, "c"), ":1");
     for since in [3, 2] {
         host.run_prepared(since);
@@ -85,10 +77,8 @@ fn readers_share_a_lock_until_expiry_and_other_keys_expire() {
     host.remote("SET {o}a 1 PX 100");
     host.remote("SET {o}b 1 PX 200");
     assert_eq!([1, 2].map(|since| host.prepare(since, "GET {o}a")), [Ok(()); 2]);
-    assert_eq!(
-        (host.remote("STRLEN {o}a"), host.prepare(3, "DEL {o}a")),
-        (":1".to_owned(), Err(true))
-    );
+    assert_eq!(host.remote("STRLEN {o}a"), ":1");
+    assert_eq!(host.prepare(3, "DEL {o}a"), Err(true));
     host.now_ms += 300;
     host.remote("DEL {o}c");
     assert_eq!((host.machine.key_count(), host.machine.next_expiry()), (1, None));

@@ -4,7 +4,7 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_rdb::payload;
 
 use super::*;
-use crate::{Limits, Progress, SizeLimit, SlotState};
+use crate::{Limits, Progress, SlotState};
 
 impl Host {
     /// Like [`Self::assert_replies`], but expands the words `A` and `B` to long strings, in commands and replies.
@@ -90,7 +90,7 @@ fn long_values_survive_dump_and_restore_from_version_4_on() {
         let dumped = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
         assert!(key != "{t}s" || dumped == payload::dump_string(&vec![b'a'; VALUE_MAX + 1]));
         let restore = call_of([&b"RESTORE"[..], b"{t}copy", b"0", dumped, b"REPLACE"]);
-        let restore = Operation::Call { slot: slot(), call: &restore };
+        let restore = call_op(&restore);
         let mut old = Host::at_version(ClusterVersion::THIRD);
         assert_eq!(old.apply(restore).status, Status::ValueTooLarge);
         assert_eq!(host.apply(restore).status, Status::Ok);
@@ -107,16 +107,8 @@ fn long_result_is_rejected_without_enough_memory() {
         call_of(["BITOP", "NOT", "{t}c", "{t}b"]),
         call_of([&b"RESTORE"[..], b"{t}c", b"0", &dumped]),
     ] {
-        let index = host.machine.applied().0.next();
-        host.machine.begin_entry(index, Term(1), WallTime(host.now_ms * 1_000));
-        host.machine.set_limit(SizeLimit { bytes_max: host.machine.bytes(), is_hard: true });
-        host.sequence += 1;
-        let (sequence, operation) =
-            (Sequence(host.sequence), Operation::Call { slot: slot(), call: &call });
-        let mut batch = host.machine.begin_batch(host.session, sequence).unwrap();
-        let answer =
-            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
-        assert_eq!(answer.status, Status::MemoryFull);
+        host.begin_limited_entry(|used| used);
+        assert_eq!(host.apply_in_entry(None, call_op(&call)).status, Status::MemoryFull);
         assert!(sunstar_meter::used() < 3_000_000, "it is refused before it is made");
     }
 }
@@ -127,7 +119,7 @@ fn scanning_a_long_string_yields_between_time_slices() {
     host.send("SETBIT {t}b 16777215 1");
     for words in ["BITCOUNT {t}b", "BITPOS {t}b 1", "DUMP {t}b"] {
         host.machine.begin_time_slice();
-        let call = call_of(words.split(' '));
+        let call = encode(words);
         let (mut progress, mut slices) =
             (host.machine.read_in_slices(move |it| it.call(slot(), &call)), 1);
         while let Progress::Suspended(rest) = progress {

@@ -2,6 +2,7 @@
 
 use sunstar_base::limits::{LONG_KEY_MAX, VALUE_MAX};
 use sunstar_meter as meter;
+use sunstar_store::table::Name;
 
 use super::*;
 use crate::{PieceSummary, SlotContent, SlotExport};
@@ -48,7 +49,7 @@ impl Host {
         let (mut other, export) = (Self::new(), content.export_for_restore(5, None));
         let mut pieces = export.all_chunks(Index::ZERO);
         while let Some(piece) = pieces.next_piece(CHUNK_BYTES) {
-            let reply = other.call(&[&b"LOADSLOT"[..], b"0", &piece]);
+            let reply = other.load_chunk(&piece);
             assert!(reply.starts_with("*3"), "{reply}");
         }
         other.check_invariants();
@@ -57,10 +58,7 @@ impl Host {
     }
 
     fn value(&self, key: &str) -> Vec<u8> {
-        let entry = self
-            .machine
-            .tables()
-            .live_entry(slot(), sunstar_store::table::Name::of_key(key.as_bytes()));
+        let entry = self.machine.tables().live_entry(slot(), Name::of_key(key.as_bytes()));
         entry.unwrap().text().unwrap().to_vec()
     }
 
@@ -126,10 +124,7 @@ fn commands_work_on_long_strings() {
     host.machine
         .get_all([&b"{t}v"[..]].into_iter(), |it| assert_eq!(it, Err(Status::ValueTooLarge)));
     let call = call_of(["APPEND", "{t}last", "x"]);
-    assert_eq!(
-        host.apply(Operation::Call { slot: slot(), call: &call }).status,
-        Status::ValueTooLarge
-    );
+    assert_eq!(host.apply(call_op(&call)).status, Status::ValueTooLarge);
 }
 
 #[test]
@@ -181,7 +176,7 @@ fn a_group_of_version_3_loads_no_long_string() {
     source.send("SETBIT {t}a 99999999 1");
     let piece = source.export().all_chunks(Index::ZERO).next_piece(1).unwrap();
     assert_eq!(
-        Host::at_version(ClusterVersion::THIRD).call(&[&b"LOADSLOT"[..], b"0", &piece]),
+        Host::at_version(ClusterVersion::THIRD).load_chunk(&piece),
         "-ERR bad piece: it has format 4; this version reads formats 2 and 3"
     );
 }

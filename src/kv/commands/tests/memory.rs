@@ -3,7 +3,7 @@
 use sunstar_txn::{NO_FENCE, Step, Transaction};
 
 use super::*;
-use crate::{Limits, SizeLimit};
+use crate::Limits;
 
 const MIB: usize = 1 << 20;
 
@@ -23,17 +23,8 @@ fn host_with_list(version: ClusterVersion) -> Host {
 impl Host {
     /// Applies a call with `free` MiB of free memory and chunked replies enabled, and returns its status.
     pub(super) fn with_memory(&mut self, free: u64, call: &[u8]) -> Status {
-        let index = self.machine.applied().0.next();
-        self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
-        let bytes_max = self.machine.bytes() + (free << 20);
-        self.machine.set_limit(SizeLimit { bytes_max, is_hard: true });
-        self.sequence += 1;
-        let (sequence, operation) =
-            (Sequence(self.sequence), Operation::Call { slot: slot(), call });
-        let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
-        batch.set_staging_owner(Some([1; _]));
-        let answer =
-            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
+        self.begin_limited_entry(|used| used + (free << 20));
+        let answer = self.apply_in_entry(Some([1; _]), call_op(call));
         assert!(answer.reply.as_ref().is_none_or(|it| !it.starts_with(b"-")), "{answer:?}");
         answer.status
     }
@@ -41,8 +32,7 @@ impl Host {
 
 /// Wraps `call` in `TRY`, the first step of a cross-group transaction.
 fn wrap_try(call: Vec<u8>) -> Vec<u8> {
-    let transaction =
-        Transaction { since: 1, nonce: 1, home: slot(), fence: NO_FENCE, lease_ms: 100, joins: 0 };
+    let transaction = Transaction { fence: NO_FENCE, ..transaction(1) };
     [Step::Try.of(&transaction), call_of([""]), call].concat()
 }
 
@@ -68,11 +58,8 @@ fn a_call_without_room_for_its_working_memory_is_refused() {
         assert_eq!(host.machine.content_hash(), before);
         assert!(host.machine.take_needed_memory_bytes() > Some(host.machine.bytes() + (8 << 20)));
         assert_eq!(host.with_memory(100, &call), Status::Ok, "{shown}");
-        assert_eq!(
-            host_with_list(ClusterVersion::FOURTH).with_memory(8, &call),
-            Status::Ok,
-            "{shown}"
-        );
+        let old_status = host_with_list(ClusterVersion::FOURTH).with_memory(8, &call);
+        assert_eq!(old_status, Status::Ok, "{shown}");
     }
 }
 

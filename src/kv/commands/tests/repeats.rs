@@ -13,14 +13,6 @@ fn peak_mib(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).bytes_max >> 20
 }
 
-fn exec(commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
-    [b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(commands).collect()
-}
-
-fn command(words: &str) -> Vec<u8> {
-    call_of(words.split(' '))
-}
-
 fn hexpire(count: usize) -> String {
     format!("HEXPIRE {{t}}h 600 FIELDS {count}{}", " f".repeat(count))
 }
@@ -37,7 +29,7 @@ fn host_with_large_field(version: ClusterVersion) -> Host {
 fn a_repeated_field_replays_as_it_ran_at_version_5() {
     let (mut host, mut seen) = (host_with_large_field(ClusterVersion::FIFTH), Vec::new());
     let peak = peak_mib(|| {
-        let status = host.with_memory(8, &call_of(exec([command(&hexpire(60))])));
+        let status = host.with_memory(8, &call_of(exec([encode(&hexpire(60))])));
         seen.push(format!("{status:?} {:?}", host.machine.take_needed_memory_bytes()));
         for count in [300, 60] {
             let reply = host.send(&hexpire(count));
@@ -65,7 +57,7 @@ fn a_field_is_not_copied_once_the_work_is_used_up() {
 #[test]
 fn repeated_hash_field_is_charged_once() {
     let mut host = host_with_large_field(ClusterVersion::NEWEST);
-    assert_eq!(host.with_memory(2, &call_of(exec([command(&hexpire(1_000))]))), Status::Ok);
+    assert_eq!(host.with_memory(2, &call_of(exec([encode(&hexpire(1_000))]))), Status::Ok);
     let sign = host.send("VERSION {t}h");
     host.assert_replies("HEXPIRE {t}h 600 FIELDS 3 f none f => *3 :1 :-2 :1");
     assert_ne!(host.send("VERSION {t}h"), sign, "the same deadline is a write too");
@@ -86,7 +78,7 @@ fn rollback_restores_repeatedly_overwritten_items() {
         }
         let draw = |_| {
             let (key, field) = (format!("{{t}}{}", random.u8(..3)), random.u8(..2));
-            command(&match random.u8(..24) {
+            encode(&match random.u8(..24) {
                 0 => format!("DEL {key}"),
                 1 => format!("RENAME {key} {{t}}{field}"),
                 2 => format!("HDEL {key} {field}"),
@@ -146,9 +138,8 @@ fn repeated_stores_to_long_keys_record_each_key_once() {
     host.send("WATCH {t}absent");
     let source = "local key = '{t}' .. string.rep('k', 50000) \
         for i = 1, 200 do redis.call('sunionstore', key .. i % 2, '{t}s') end";
-    let run = |host: &mut Host, source| host.call(&["RUN", "", "", "", source, "0"]);
-    run(&mut host, "return");
-    let peak = peak_mib(|| assert_eq!(run(&mut host, source), "_"));
+    host.eval("return");
+    let peak = peak_mib(|| assert_eq!(host.eval(source), "_"));
     assert!(peak < 4, "{peak} MiB");
 }
 
@@ -158,12 +149,9 @@ fn values_that_are_replaced_again_and_again_do_not_pile_up() {
     let members: Vec<_> = (0..1_000).map(|it| format!("{it:04000}")).collect();
     let fill = "for i = 1, 2000 do redis.call('set', '{t}' .. i, string.rep('v', 2000)) end";
     for (setup, round) in [
-        ("SETRANGE {t}a 5000000 x".to_owned(), vec![command("BITOP NOT {t}b {t}a")]),
-        (format!("SADD {{t}}a {}", members.join(" ")), vec![command("SUNIONSTORE {t}b {t}a")]),
-        (
-            "GET {t}a".to_owned(),
-            vec![call_of(["RUN", "", "", "", fill, "0"]), command("FLUSHSLOT")],
-        ),
+        ("SETRANGE {t}a 5000000 x".to_owned(), vec![encode("BITOP NOT {t}b {t}a")]),
+        (format!("SADD {{t}}a {}", members.join(" ")), vec![encode("SUNIONSTORE {t}b {t}a")]),
+        ("GET {t}a".to_owned(), vec![script(fill), encode("FLUSHSLOT")]),
     ] {
         let mut host = Host::new();
         host.send(&setup);
@@ -173,7 +161,7 @@ fn values_that_are_replaced_again_and_again_do_not_pile_up() {
                 assert!(host.call(&exec(rounds().cloned())).starts_with("*10 :"));
             }
             for call in rounds() {
-                let answer = host.apply(Operation::Call { slot: slot(), call });
+                let answer = host.apply(call_op(call));
                 assert!(answer.reply.is_some_and(|it| !it.starts_with(b"-")));
             }
         });

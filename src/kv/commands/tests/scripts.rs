@@ -20,8 +20,8 @@ fn restored_replica_scans_and_hits_script_limits_identically() {
 }
 
 fn check_scan_and_limits(mut host: Host) {
-    run(&mut host, b"", "for i = 1, 300 do redis.call('mset', i, i, '{t}' .. i, i) end");
-    run(&mut host, b"", "for i = 21, 300 do redis.call('del', '{t}' .. i) end");
+    host.eval("for i = 1, 300 do redis.call('mset', i, i, '{t}' .. i, i) end");
+    host.eval("for i = 21, 300 do redis.call('del', '{t}' .. i) end");
     let mut twin = host.restored();
     host.machine.set_limits(whole::SMALL_LIMITS);
     twin.machine.set_limits(whole::SMALL_LIMITS);
@@ -35,9 +35,9 @@ fn check_scan_and_limits(mut host: Host) {
     for (source, start) in
         [(scan, "*6 :320 :320 :320 *2 $1 1 $1 0"), (heavy, "-ERR"), (flush, ":0")]
     {
-        let reply = run(&mut host, b"", source);
+        let reply = host.eval(source);
         assert!(reply.starts_with(start), "{reply}");
-        assert_eq!(run(&mut twin, b"", source), reply);
+        assert_eq!(twin.eval(source), reply);
         assert_eq!(host.machine.state_hash(), twin.machine.state_hash());
     }
 }
@@ -46,12 +46,8 @@ fn check_scan_and_limits(mut host: Host) {
 fn a_script_has_only_its_users_rights() {
     let (mut host, mut grants) = (Host::new(), call_of(["ann"]));
     let names = |names: &str| names.split(' ').map(String::from).collect::<Vec<_>>();
-    Grants::push_selector(
-        &mut grants,
-        &names("a b"),
-        &names("del"),
-        &["~a*", "%R~r*", "%W~w*"].map(Vec::from),
-    );
+    let patterns = ["~a*", "%R~r*", "%W~w*"].map(Vec::from);
+    Grants::push_selector(&mut grants, &names("a b"), &names("del"), &patterns);
     Grants::push_selector(&mut grants, &names("del"), &names("a b"), &["~d*".into()]);
     let permitted =
         ["incr a", "get r", "set w 1", "del d", "copy r w", "time"].map(|it| (it, true));
@@ -61,10 +57,8 @@ fn a_script_has_only_its_users_rights() {
     for (command, is_permitted) in permitted.into_iter().chain(denied) {
         let reply =
             run(&mut host, &grants, &format!("redis.call('{}')", command.replace(' ', "','")));
-        assert!(
-            reply.starts_with(if is_permitted { "_" } else { "-ERR ACL failure" }),
-            "{command}: {reply}"
-        );
+        let expected = if is_permitted { "_" } else { "-ERR ACL failure" };
+        assert!(reply.starts_with(expected), "{command}: {reply}");
     }
 }
 
@@ -75,18 +69,16 @@ fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
     let shas: Vec<_> =
         (0..600).map(|it| host.send(&format!("REGISTRY CACHE {it}")).split_off(4)).collect();
     let host = host.restored();
-    assert_eq!(
-        host.read(&format!("REGISTRY_RO EXISTS {}", shas.join(" "))).1.matches(":1").count(),
-        500
-    );
+    let exists = host.read(&format!("REGISTRY_RO EXISTS {}", shas.join(" "))).1;
+    assert_eq!(exists.matches(":1").count(), 500);
     assert_eq!(host.read(&format!("REGISTRY_RO SOURCE {kept}")).1, "$4 kept");
 }
 
 #[test]
 fn a_script_exceeds_its_limits_once_per_entry() {
     let mut host = Host::at_version(ClusterVersion::THIRD);
-    let greedy = call_of(["RUN", "", "", "", "redis.call('incr', 'n') string.rep('x', 1e9)", "0"]);
-    let other = call_of(["RUN", "", "", "", "return redis.call('get', 'n')", "0"]);
+    let greedy = script("redis.call('incr', 'n') string.rep('x', 1e9)");
+    let other = script("return redis.call('get', 'n')");
     for runs in ["1", "2"] {
         let reply = host.call(&[&b"EXEC"[..], b"0", &greedy, &greedy, &other]);
         assert!(reply.ends_with(&format!("has just exceeded a limit $1 {runs}")), "{reply}");
@@ -95,7 +87,7 @@ fn a_script_exceeds_its_limits_once_per_entry() {
 
 #[test]
 fn script_error_counts_as_exceeded_limit_only_in_version_3() {
-    let feigning = call_of(["RUN", "", "", "", "return {err = 'ERR Script exceeded'}", "0"]);
+    let feigning = script("return {err = 'ERR Script exceeded'}");
     for (version, counts) in [(ClusterVersion::THIRD, true), (ClusterVersion::FOURTH, false)] {
         let reply = Host::at_version(version).call(&[&b"EXEC"[..], b"0", &feigning, &feigning]);
         assert_eq!(reply.ends_with("has just exceeded a limit"), counts, "{reply}");
@@ -107,12 +99,10 @@ fn callable_commands_match_the_command_table() {
     let mut host = Host::new();
     for row in Row::all() {
         let arguments = ",'1'".repeat(row.arity.unsigned_abs() as usize - 1);
-        let reply = run(&mut host, b"", &format!("return redis.pcall('{}'{arguments})", row.name));
+        let reply = host.eval(&format!("return redis.pcall('{}'{arguments})", row.name));
         let found = (reply.contains("Unknown Redis command"), reply.contains("not allowed from"));
-        let said = (
-            row.in_scripts == ScriptMode::UnknownCommand,
-            row.in_scripts == ScriptMode::NotAllowed,
-        );
+        let mode = row.in_scripts;
+        let said = (mode == ScriptMode::UnknownCommand, mode == ScriptMode::NotAllowed);
         assert_eq!(found, said, "{row:?}: {reply}");
     }
 }
@@ -126,8 +116,7 @@ fn by_hash(run: &str, source: &str, brings: &str) -> Vec<u8> {
 
 /// Runs a script by hash. Returns its reply, or `None` if the source is missing.
 fn run_by_hash(host: &mut Host, source: &str, brings: &str) -> Option<String> {
-    let answer =
-        host.apply(Operation::Call { slot: slot(), call: &by_hash("RUN", source, brings) });
+    let answer = host.apply(call_op(&by_hash("RUN", source, brings)));
     let is_missing = (answer.status, answer.number) == (Status::WindowExceeded, sources::MISSING);
     assert_eq!(is_missing, answer.reply.is_none());
     answer.reply.map(|reply| text(&reply))
@@ -166,13 +155,11 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
         (10, &calls[..], Status::WindowExceeded),
         (30, &calls[..], Status::Ok),
     ] {
-        let index = host.machine.applied().0.next();
-        host.machine.begin_entry(index, Term(1), WallTime(0));
+        let (index, ..) = host.machine.begin_next_entry(WallTime(0)).applied();
         host.machine.set_limit(SizeLimit { bytes_max: 0, is_hard: true });
         let mut batch = host.machine.begin_batch(host.session, Sequence(1)).unwrap();
-        for (sequence, call) in (first..).map(Sequence).zip(calls) {
-            let command = Command { sequence, operation: Operation::Call { slot: slot(), call } };
-            assert_eq!(batch.apply(Position { index, position: 0 }, Some(command)).status, status);
+        for (sequence, call) in (first..).zip(calls) {
+            assert_eq!(batch.apply_op(0, sequence, call_op(call)).status, status);
         }
         assert!(first > 10 || index.0 > 3 || host.machine.get(b"{t}n").unwrap().is_some());
     }
@@ -192,9 +179,9 @@ fn source_cached_by_a_read_is_visible_only_to_reads() {
 #[test]
 fn version_3_has_no_source_hashes_or_garbage_collection() {
     let join = "local s = '' for n = 1, 4000 do s = s .. 'member:' .. n .. ',' end return #s";
-    assert_eq!(run(&mut Host::new(), b"", join), ":46893");
+    assert_eq!(Host::new().eval(join), ":46893");
     let mut host = Host::at_version(ClusterVersion::THIRD);
-    assert!(run(&mut host, b"", join).contains("64 MiB of memory"));
+    assert!(host.eval(join).contains("64 MiB of memory"));
     for brings in ["", "return 1"] {
         assert!(run_by_hash(&mut host, "return 1", brings).unwrap().starts_with("-ERR unknown"));
     }
@@ -203,36 +190,36 @@ fn version_3_has_no_source_hashes_or_garbage_collection() {
 #[test]
 fn script_work_limit_grows_only_while_it_removes_data() {
     let mut host = Host::new();
-    run(&mut host, b"", "for i = 1, 30000 do redis.call('rpush', 'ids', i) end");
+    host.eval("for i = 1, 30000 do redis.call('rpush', 'ids', i) end");
     // Each pop adds 8,000 instructions to the standard limit of 400 million, and 160 to this smaller limit.
     host.machine.set_limits(Limits { work_max: 8_000_000, ..Limits::STANDARD });
     let each = |command| format!("for i = 1, 30000 do redis.call({command}) end");
     let (look, drain) = (each("'lindex', 'ids', 0"), each("'lpop', 'ids'"));
     let churn = "while true do redis.call('rpush', 'ids', redis.call('lpop', 'ids')) end";
     for source in [&look, churn, &format!("{drain} while true do end")] {
-        assert!(run(&mut host, b"", source).starts_with("-ERR"), "{source}");
+        assert!(host.eval(source).starts_with("-ERR"), "{source}");
     }
-    assert_eq!(run(&mut host, b"", &format!("{drain} return redis.call('dbsize')")), ":0");
+    assert_eq!(host.eval(&format!("{drain} return redis.call('dbsize')")), ":0");
 }
 
 #[test]
 fn the_clock_counts_instructions_from_version_5_on() {
     let wait = "local n = 0 while os.clock() < 0.001 do n = n + 1 end return {n > 100, os.clock() < 0.0011}";
     let mut host = Host::new();
-    assert_eq!(run(&mut host, b"", wait), "*2 :1 :1");
-    let old = run(&mut Host::at_version(ClusterVersion::FOURTH), b"", wait);
+    assert_eq!(host.eval(wait), "*2 :1 :1");
+    let old = Host::at_version(ClusterVersion::FOURTH).eval(wait);
     assert!(old.contains("nonexistent global variable 'os'"), "{old}");
 
     // Removing keys raises the work limit, which must not set `os.clock` back.
-    run(&mut host, b"", "for i = 1, 500 do redis.call('set', i, i) end");
+    host.eval("for i = 1, 500 do redis.call('set', i, i) end");
     let drain = "for i = 1, 500 do redis.call('del', i) end return os.clock() * 1e9";
-    assert_eq!(run(&mut host, b"", drain), run(&mut Host::new(), b"", drain));
+    assert_eq!(host.eval(drain), Host::new().eval(drain));
 }
 
 #[test]
 fn bad_log_level_error_depends_on_the_cluster_version() {
     for (version, error) in [(4, "-ERR Invalid debug level."), (5, "-ERR Invalid log level.")] {
-        let reply = run(&mut Host::at_version(ClusterVersion(version)), b"", "redis.log(9, 'x')");
+        let reply = Host::at_version(ClusterVersion(version)).eval("redis.log(9, 'x')");
         assert!(reply.starts_with(error), "{reply}");
     }
 }

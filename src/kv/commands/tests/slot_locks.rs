@@ -15,7 +15,7 @@ impl Host {
         let mut stakes: Vec<_> = keys.iter().map(|key| stake(key)).collect();
         stakes.sort_unstable();
         let call = [Step::Claim.of_claim(nonce), call_of([bytes_of(&stakes)])].concat();
-        let reply = self.apply(Operation::Call { slot: slot(), call: &call }).reply.unwrap();
+        let reply = self.apply(call_op(&call)).reply.unwrap();
         let Some(Told::Claimed(refused)) = Told::read(&reply) else { panic!("{reply:?}") };
         refused
     }
@@ -45,7 +45,7 @@ fn slot_lock_admits_only_its_own_pipeline_across_snapshots() {
     assert_eq!(host.incr_in_pipeline(1, "a"), ":1");
     assert!(!host.is_served("a") && host.incr_in_pipeline(2, "a").starts_with("-TRYAGAIN"));
     for nonce in [1, 2] {
-        host.apply(Operation::Call { slot: slot(), call: &Step::Release.of_claim(nonce) });
+        host.apply(call_op(&Step::Release.of_claim(nonce)));
     }
     assert!(host.is_served("a") && host.is_served("c"));
     assert_eq!(host.machine.next_expiry(), None);

@@ -6,7 +6,6 @@ use sunstar_base::stage::{Envelope, GONE, Handle, Owner, RAW, Stage, Token};
 use sunstar_commands::grants::Grants;
 
 use super::*;
-use crate::SizeLimit;
 
 const STAGING_OWNER: Owner = [5; 8];
 
@@ -24,16 +23,8 @@ fn bulk(value: &[u8]) -> Vec<u8> {
 impl Host {
     /// Applies a call with chunked replies enabled, in a log entry that limits the state to `bytes_max`.
     fn chunked_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
-        let index = self.machine.applied().0.next();
-        self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
-        self.machine.set_limit(SizeLimit { bytes_max, is_hard: true });
-        self.sequence += 1;
-        let (sequence, operation) =
-            (Sequence(self.sequence), Operation::Call { slot: slot(), call });
-        let mut batch = self.machine.begin_batch(self.session, sequence).unwrap();
-        batch.set_staging_owner(Some(STAGING_OWNER));
-        let answer =
-            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
+        self.begin_limited_entry(|_| bytes_max);
+        let answer = self.apply_in_entry(Some(STAGING_OWNER), call_op(call));
         answer.reply.map(|reply| reply.to_vec()).ok_or(answer.status)
     }
 
@@ -69,14 +60,6 @@ impl Host {
         }
         all
     }
-
-    fn restart(&mut self) {
-        let (mut snapshot, mut restore) = (self.machine.snapshot(), Restorer::new(GroupId(7)));
-        while let Some(chunk) = snapshot.next_chunk(1 << 16) {
-            restore.read_chunk(&chunk).unwrap();
-        }
-        self.machine = restore.finish().unwrap();
-    }
 }
 
 #[test]
@@ -84,7 +67,7 @@ fn a_staged_call_runs_once_also_after_a_restart() {
     let (mut host, value) = (Host::new(), random_bytes(2 * VALUE_MAX));
     let token = host.stage(&call_of([&b"APPEND"[..], b"{t}k", &value]));
     assert_eq!((host.send("EXISTS {t}k"), host.machine.key_count()), (":0".to_owned(), 0));
-    host.restart();
+    host.machine = host.machine.clone_via_snapshot(1 << 16);
     let run = Stage::Run(&token, Envelope::default()).to_call();
     assert_eq!(host.chunked(&run), format!(":{}\r\n", value.len()).into_bytes());
     assert_eq!(host.chunked(&run), GONE);
@@ -159,10 +142,10 @@ fn the_long_reply_to_a_write_is_part_of_the_state() {
     let (mut host, value) = (Host::new(), random_bytes(CALL_REPLY_MAX + 1));
     host.run_staged(&call_of([&b"SET"[..], b"{t}k", &value]), b"");
     let take = call_of(["GETDEL", "{t}k"]);
-    let refused = host.apply(Operation::Call { slot: slot(), call: &take }).reply.unwrap();
+    let refused = host.apply(call_op(&take)).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"), "a client that takes none");
     let reply = host.chunked_within(host.machine.bytes(), &take).unwrap();
-    host.restart();
+    host.machine = host.machine.clone_via_snapshot(1 << 16);
     assert!(host.fetch(&reply) == bulk(&value));
     host.chunked(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
     assert_eq!(host.machine.tables().entry_count(), 0);
@@ -195,7 +178,7 @@ fn long_pop_reply_is_chunked_or_pushed_back_for_old_clients() {
     assert!(host.chunked(&step("START")).starts_with(b"+WAITING"));
     host.chunked(&push);
     assert!(host.machine.take_wakeups()[0].1.ends_with(b" 0\r\n"), "it is to renew at once");
-    let refused = host.apply(Operation::Call { slot: slot(), call: &step("RENEW") }).reply.unwrap();
+    let refused = host.apply(call_op(&step("RENEW"))).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"));
     assert_eq!(host.send("LLEN {t}q"), ":3");
     let reply = host.chunked(&step("START"));
@@ -214,9 +197,8 @@ fn operations_happen_all_or_not_at_all() {
     };
     let failing = operations(&[(1, "{t}a", "1"), (6, "{t}a", "")]);
     assert_eq!(host.chunked(&failing), b"-ABORTED 1 2\r\n");
-    assert!(
-        host.chunked(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")])).starts_with(b"-CROSSSLOT")
-    );
+    let reply = host.chunked(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")]));
+    assert!(reply.starts_with(b"-CROSSSLOT"));
     assert_eq!(host.machine.key_count(), 0);
     let done = host.chunked(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
     assert_eq!((done.len(), done[20], host.send("STRLEN {t}a")), (28, 2, ":2".to_owned()));
@@ -228,21 +210,19 @@ fn staged_call_is_checked_against_its_permissions() {
     let allowed = ["set", "exec"].map(str::to_owned);
     Grants::push_selector(&mut grants, &allowed, &vec![String::new(); 3], &[b"~{t}own*".to_vec()]);
     let set = |key| call_of(["SET", key, "v"]);
-    let exec =
-        |calls: [Vec<u8>; 2]| call_of([&[b"EXEC".to_vec(), b"0".to_vec()], &calls[..]].concat());
     for call in [
         set("{t}other"),
         call_of(["DEL", "{t}own"]),
         call_of(["IN", "1", "SET", "{t}own", "v"]),
-        call_of(["RUN", "", "", "", "return 1", "0"]),
+        script("return 1"),
         call_of(["FLUSHSLOT"]),
         call_of([&b"OPERATIONS"[..], &[1, 0], b"{t}other", b"v", b""]),
-        exec([set("{t}own"), set("{t}other")]),
+        call_of(exec([set("{t}own"), set("{t}other")])),
     ] {
         assert!(host.run_staged(&call, &grants).starts_with(b"-NOPERM"), "{}", call.escape_ascii());
     }
     assert_eq!(host.machine.key_count(), 0);
-    host.run_staged(&exec([set("{t}own"), set("{t}own2")]), &grants);
+    host.run_staged(&call_of(exec([set("{t}own"), set("{t}own2")])), &grants);
     assert_eq!(host.machine.key_count(), 2);
 }
 
@@ -266,9 +246,8 @@ fn version_3_rejects_stage_and_operations() {
         assert!(host.chunked(&call).starts_with(b"-ERR unknown command"));
     }
     host.send("SETRANGE {t}k 1048575 x");
-    assert!(
-        host.chunked(&call_of(["MGET", "{t}k", "{t}k"])).starts_with(b"-ERR the values together")
-    );
+    let reply = host.chunked(&call_of(["MGET", "{t}k", "{t}k"]));
+    assert!(reply.starts_with(b"-ERR the values together"));
 }
 
 #[test]
@@ -286,10 +265,8 @@ fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
     host.machine.divide_read_memory(16);
     assert!(host.read_chunked(&range).starts_with(b"-OOM"), "other groups may unpack as much");
 
-    assert!(
-        host.chunked(&dump).starts_with(b"-ERR the reply"),
-        "released entries replay as they ran"
-    );
+    let reply = host.chunked(&dump);
+    assert!(reply.starts_with(b"-ERR the reply"), "released entries replay as they ran");
     host.machine.raise_version(ClusterVersion::NEWEST);
     let script = "return redis.call('xrange', '{t}s', '-', '+')";
     assert!(is_whole(host.chunked(&call_of(["RUN", "", "", "", script, "0"]))));

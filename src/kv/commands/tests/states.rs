@@ -21,7 +21,8 @@ use std::ops::Range;
 use fastrand::Rng;
 use sunstar_base::resp::{Protocol, convert};
 use sunstar_commands::{Categories, Command, CommandTip, Flags, Id};
-use sunstar_generator::{self as generator, KEYS_MAX, Sample};
+use sunstar_generator::{KEYS_MAX, Sample, group_commands};
+use sunstar_store::encoding::content_hash;
 
 use self::gateway::{Form, Request, Route};
 use self::groups::{AccessFault, Groups, KEY_ACCESS_FAULTS, Resource, Setup, ValuesByKey};
@@ -57,11 +58,8 @@ fn commands_under_once_handle_every_key_state() {
 #[test]
 fn per_group_transactions_match_a_single_group() {
     let compare = |request: &Request, random: &mut Rng| {
-        for (fills, _) in key_states(request, random)
-            .into_iter()
-            .filter(|it| it.1.is_none())
-            .chain([(ALL_POPULATED, None)])
-        {
+        let fault_free = key_states(request, random).into_iter().filter(|it| it.1.is_none());
+        for (fills, _) in fault_free.chain([(ALL_POPULATED, None)]) {
             let is_beside = random.u8(..3) == 0;
             let _named = PrintOnPanic((fills, is_beside));
             let mut groups = request.set_up_groups(Route::Direct, fills);
@@ -115,20 +113,13 @@ fn for_each_command(form: Form, test: fn(&Request, &mut Rng), wanted: fn(&Comman
     let is_named = |row: &Command| {
         only.as_ref().is_none_or(|all| all.split(',').any(|name| row.is_named(name.as_bytes())))
     };
-    assert!(
-        generator::group_commands().any(is_named),
-        "SUNSTAR_STATES_ONLY names no command on keys"
-    );
+    assert!(group_commands().any(is_named), "SUNSTAR_STATES_ONLY names no command on keys");
     for seed in seeds_from_env() {
-        for row in generator::group_commands()
-            .filter(|row| wanted(row) && is_named(row) && form.supports(row))
+        for row in group_commands().filter(|row| wanted(row) && is_named(row) && form.supports(row))
         {
             let trial = || {
                 // The seed depends on the command's name, so adding a command does not change the other commands' cases.
-                let own = sunstar_store::encoding::content_hash::of_bytes(
-                    seed,
-                    format!("{row:?}{form:?}").as_bytes(),
-                );
+                let own = content_hash::of_bytes(seed, format!("{row:?}{form:?}").as_bytes());
                 let mut random = Rng::with_seed(own);
                 let request = Request::new(valid_sample(row, &mut random), form, &mut random);
                 let _named = PrintOnPanic((seed, &request));
@@ -262,18 +253,12 @@ fn run_with_fault(
             let has_no_keys =
                 request.sample.key_count == 0 && !uses_keyspace(request.sample.command);
             assert!(may_pass || has_no_keys, "it has used a key that is locked");
-            assert_eq!(
-                groups.keys().get(&name),
-                keys_before.get(&name),
-                "a locked key has changed"
-            );
+            let keys = groups.keys();
+            assert_eq!(keys.get(&name), keys_before.get(&name), "a locked key has changed");
         } else {
             assert!(may_pass, "it has used a slot that is out of reach");
-            assert_eq!(
-                groups.slot_hashes()[key],
-                before[key],
-                "a slot that is out of reach has changed"
-            );
+            let hash = groups.slot_hashes()[key];
+            assert_eq!(hash, before[key], "a slot that is out of reach has changed");
         }
     }
     groups.clear_faults();

@@ -90,14 +90,11 @@ fn random_commands_have_the_replies_and_events_of_the_fifth_version() {
                     host.machine.record_events(Some(u128::MAX));
                     reply_and_events(host, "XGROUP CREATE {t}s g0 0 MKSTREAM");
                 }
-                assert_eq!(payload_of(&old), payload_of(&new), "seed {seed}");
+                assert_eq!(old.dump("{t}s"), new.dump("{t}s"), "seed {seed}");
             }
             let command = random_command(random, &mut last);
-            assert_eq!(
-                reply_and_events(&mut old, &command),
-                reply_and_events(&mut new, &command),
-                "seed {seed}: {command}"
-            );
+            let expected = reply_and_events(&mut old, &command);
+            assert_eq!(reply_and_events(&mut new, &command), expected, "seed {seed}: {command}");
         }
         assert_eq!(old.send(XINFO_FULL), new.send(XINFO_FULL), "seed {seed}");
     }
@@ -113,7 +110,7 @@ fn version_5_state_and_work_costs_are_unchanged() {
         reply_and_events(&mut host, &random_command(random, &mut last));
         work = work.wrapping_mul(31).wrapping_add(sunstar_meter::used());
     }
-    let payload = payload_of(&host);
+    let payload = host.dump("{t}s");
     let dumping = sunstar_meter::used();
     host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &payload]);
     let found =
@@ -151,11 +148,8 @@ fn version_6_replies_state_and_work_costs_are_unchanged() {
 /// Importing a chunk raises the destination group to the cluster version that the chunk requires.
 #[test]
 fn only_chunks_with_new_encodings_require_version_6() {
-    let version_of = |host: &Host| {
-        let piece =
-            host.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap();
-        Piece::parse(&piece).unwrap().min_cluster_version()
-    };
+    let version_of =
+        |host: &Host| Piece::parse(&host.backup_chunk()).unwrap().min_cluster_version();
     for command in ["XADD {t}s * f v", "XGROUP CREATE {t}s new $", "XAUTOCLAIM {t}s g0 c 0 -"] {
         let mut host = host_with_mixed_stream(false);
         host.machine.raise_version(ClusterVersion::SIXTH);
@@ -169,12 +163,10 @@ fn only_chunks_with_new_encodings_require_version_6() {
 fn mixed_entries_survive_payloads_copies_and_backups() {
     let (mut host, expected) =
         (host_with_mixed_stream(true), host_with_mixed_stream(false).send(XINFO_FULL));
-    let piece = host.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap();
-    let (load, payload) = ([&b"LOADSLOT"[..], b"0", &piece], payload_of(&host));
-    assert_eq!(
-        Host::at_version(ClusterVersion::FIFTH).call(&load),
-        "-ERR bad piece: it has format 6; this version reads formats 2 to 5"
-    );
+    let piece = host.backup_chunk();
+    let (load, payload) = ([&b"LOADSLOT"[..], b"0", &piece], host.dump("{t}s"));
+    let refusal = Host::at_version(ClusterVersion::FIFTH).call(&load);
+    assert_eq!(refusal, "-ERR bad piece: it has format 6; this version reads formats 2 to 5");
     let mut loaded = Host::new();
     let relabelled = [&[5], &piece[1..]].concat();
     assert!(loaded.call(&[load[0], load[1], &relabelled]).ends_with("a malformed collection"));

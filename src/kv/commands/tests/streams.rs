@@ -49,10 +49,9 @@ fn trim_blocks_are_aligned_and_shrink_for_large_entries() {
             host.call(&["XADD", "{t}large", "*", "a", &"x".repeat(1_000)]);
         }
         host.send("XTRIM {t}s MAXLEN 90");
-        assert_eq!(
-            [host.send("XTRIM {t}s MAXLEN ~ 5"), host.send("XTRIM {t}large MAXLEN ~ 101")],
-            counts
-        );
+        let trimmed =
+            [host.send("XTRIM {t}s MAXLEN ~ 5"), host.send("XTRIM {t}large MAXLEN ~ 101")];
+        assert_eq!(trimmed, counts);
     }
 }
 
@@ -92,9 +91,7 @@ fn entries_and_the_last_id_survive_dump_and_restore() {
         host.call(&["XADD", "{t}s", &id, ["a", "b"][number % 2], &value]);
     }
     host.send("XSETID {t}s 9999999999999-7");
-    let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}s"])).unwrap();
-    let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
-    assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", payload]), "+OK");
+    assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &host.dump("{t}s")]), "+OK");
     assert_eq!(host.send("XRANGE {t}copy - +"), host.send("XRANGE {t}s - +"));
     assert_eq!(host.send("XADD {t}copy * a 1"), "$15 9999999999999-8");
 }

@@ -90,10 +90,8 @@ impl Host {
         let totals =
             (tables.content_hash(), tables.memory(), tables.entry_count(), tables.record_count());
         let expiries = (tables.next_expiry(), tables.expiring_keys());
-        format!(
-            "{totals:?} {:?} {expiries:?} {databases:?} {entries:?}",
-            tables.slot_totals(slot())
-        )
+        let slot_totals = tables.slot_totals(slot());
+        format!("{totals:?} {slot_totals:?} {expiries:?} {databases:?} {entries:?}")
     }
 
     /// Applies `operations` in one log entry that lets the state grow by `more` bytes.
@@ -103,8 +101,7 @@ impl Host {
         is_hard: bool,
         operations: &[Operation<'_>],
     ) -> Vec<Answer> {
-        let index = self.machine.applied().0.next();
-        self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
+        self.machine.begin_next_entry(WallTime(self.now_ms * 1_000));
         let lowest = Sequence(self.sequence + 1);
         // Discard the session's old results first, so that freeing them does not add headroom.
         self.machine.begin_batch(self.session, lowest).expect("open");
@@ -112,14 +109,13 @@ impl Host {
         let mut batch = self.machine.begin_batch(self.session, lowest).expect("open");
         let apply = |(&operation, position)| {
             self.sequence += 1;
-            let command = Command { sequence: Sequence(self.sequence), operation };
-            batch.apply(Position { index, position }, Some(command))
+            batch.apply_op(position, self.sequence, operation)
         };
         operations.iter().zip(0..).map(apply).collect()
     }
 
     fn apply_when_full(&mut self, call: &[u8]) -> Status {
-        self.apply_capped(0, true, &[Operation::Call { slot: slot(), call }])[0].status
+        self.apply_capped(0, true, &[call_op(call)])[0].status
     }
 }
 
@@ -163,7 +159,7 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
     let element = "e".repeat(700_000);
     host.call(&["RPUSH", "{t}events", &element, &element, &element]);
     host.call(&["SET", "{t}page", &element]);
-    let token = host.send("SESSION OPEN").split(' ').nth(1).unwrap().to_owned();
+    let token = open_token(&mut host);
     let (before, long_key) = (host.fingerprint(), format!("{{t}}{}", "k".repeat(62_000)));
     for (cause, words) in [
         ("reply would exceed", vec!["LRANGE", "{t}events", "0", "-1"]),
@@ -193,7 +189,7 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
         ),
     ] {
         let source = format!("redis.call('sadd', '{{t}}set', 'm') {source}");
-        let reply = host.call(&["RUN", "", "", "", &source, "0"]);
+        let reply = host.eval(&source);
         assert!(reply.contains(cause) && reply.ends_with("changed nothing"), "{reply:.200}");
         assert_eq!(host.fingerprint(), before, "{source}");
     }
@@ -201,8 +197,8 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
 
 #[test]
 fn a_script_that_has_exceeded_a_limit_does_not_run_again_in_its_entry() {
-    let endless = Operation::Call { slot: slot(), call: &script("while true do end") };
-    let answers = Host::with_limits(SMALL_LIMITS).apply_capped(0, true, &[endless, endless]);
+    let endless = script("while true do end");
+    let answers = Host::with_limits(SMALL_LIMITS).apply_capped(0, true, &[call_op(&endless); 2]);
     assert!(text(answers[1].reply.as_ref().unwrap()).ends_with("has just exceeded a limit"));
 }
 
@@ -211,7 +207,7 @@ fn ordinary_redis_errors_do_not_roll_back() {
     let (mut host, add) = (Host::new(), call_of(["INCR", "{t}n"]));
     let reply = host.call(&[&b"EXEC"[..], b"0", &add, &call_of(["LPOP", "{t}n"]), &add]);
     assert!(reply.starts_with("*3 :1 -WRONGTYPE") && reply.ends_with(":2"), "{reply}");
-    host.call(&["RUN", "", "", "", "redis.call('incr', '{t}n') error('no')", "0"]);
+    host.eval("redis.call('incr', '{t}n') error('no')");
     assert_eq!(host.send("GET {t}n"), "$1 3");
 }
 
@@ -255,17 +251,13 @@ fn commands_that_add_no_data_run_when_memory_is_full() {
         host.call(&["HSET", "{t}index", &number.to_string(), &value]);
     }
     host.assert_replies("SET {t}lock me => +OK \n SET {t}other me => +OK");
-    let exec = |commands: &[&str]| {
-        let calls = commands.iter().map(|words| call_of(words.split(' ')));
-        call_of([b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(calls))
-    };
-    let words = |words: &str| call_of(words.split(' '));
+    let exec = |commands: &[&str]| call_of(exec(commands.iter().copied().map(encode)));
     for call in [
-        words("EXPIRE {t}other 100"),
-        words("LMOVE {t}jobs {t}taken LEFT RIGHT"),
-        words("WATCH {t}absent"),
-        words("BLOCK START id BLPOP {t}empty 0"),
-        words("SET {t}lock us"),
+        encode("EXPIRE {t}other 100"),
+        encode("LMOVE {t}jobs {t}taken LEFT RIGHT"),
+        encode("WATCH {t}absent"),
+        encode("BLOCK START id BLPOP {t}empty 0"),
+        encode("SET {t}lock us"),
         script(
             "if redis.call('get', '{t}lock') == 'us' then return redis.call('del', '{t}lock') end",
         ),
@@ -274,13 +266,13 @@ fn commands_that_add_no_data_run_when_memory_is_full() {
         script("for i = 1, 290 do redis.call('lpop', '{t}jobs') end"),
         exec(&["DEL {t}old", "DEL {t}jobs"]),
     ] {
-        let answers = host.apply_capped(0, true, &[Operation::Call { slot: slot(), call: &call }]);
+        let answers = host.apply_capped(0, true, &[call_op(&call)]);
         let reply = answers[0].reply.as_deref().map(text);
         assert!(reply.is_some_and(|it| !it.contains('-')), "{}", call.escape_ascii());
     }
     let before = host.fingerprint();
     for call in [
-        words("SET {t}more 1"),
+        encode("SET {t}more 1"),
         call_of(["RPUSH", "{t}taken", &value]),
         exec(&["DEL {t}new", "SETBIT {t}bits 9000 1"]),
         script("for i = 1, 1e9 do redis.call('setbit', '{t}' .. i, 80000, 1) end"),
@@ -299,10 +291,8 @@ fn command_over_memory_limit_is_rejected_or_defers_its_frame() {
     let put_off = [Status::Ok, Status::WindowExceeded, Status::WindowExceeded];
     assert_eq!(statuses(host.apply_capped(1_000, false, &frame)), put_off);
     assert!(host.machine.take_needed_memory_bytes() > Some(5_000));
-    assert_eq!(
-        statuses(host.apply_capped(1_000, true, &frame)),
-        [Status::Ok, Status::MemoryFull, Status::Ok]
-    );
+    let rejected = [Status::Ok, Status::MemoryFull, Status::Ok];
+    assert_eq!(statuses(host.apply_capped(1_000, true, &frame)), rejected);
     assert_eq!(host.machine.key_count(), 0);
     assert_eq!(statuses(host.apply_capped(6_000, true, &frame)), [Status::Ok; 3]);
 }
@@ -316,8 +306,7 @@ fn trim_copies_no_large_elements_and_rename_is_accounted() {
     }
     let trims = "for i = 1, 50 do redis.call('rpush', '{t}list', 1, 2, 3, 4, 5, 6, 7) \
                  redis.call('ltrim', '{t}list', 0, 3) end return 1";
-    let answers =
-        host.apply_capped(0, true, &[Operation::Call { slot: slot(), call: &script(trims) }]);
+    let answers = host.apply_capped(0, true, &[call_op(&script(trims))]);
     assert_eq!(answers[0].reply.as_deref().map(text).as_deref(), Some(":1"));
     let renames = "local e = redis.call('lindex', '{t}other', 0) for i = 1, 8 do \
                    redis.call('lset', '{t}other', 0, e) \
@@ -334,31 +323,28 @@ fn decoding_and_lookups_are_metered() {
     assert!(reply.contains("too much work"), "{reply}");
     let restores = "local dump = redis.call('dump', '{t}set') \
                     for i = 1, 10 do redis.call('restore', '{t}gone', 1, dump, 'ABSTTL') end";
-    let reply = host.call(&["RUN", "", "", "", restores, "0"]);
+    let reply = host.eval(restores);
     assert!(reply.ends_with("changed nothing"), "{reply}");
 }
 
 #[test]
 fn time_slicing_does_not_change_results() {
     let (mut random, mut pauses) = (fastrand::Rng::with_seed(1), 0);
-    let (mut host, mut sliced) = (
-        Host::with_limits(SMALL_LIMITS),
-        Host::with_limits(Limits { slice_work: 700, ..SMALL_LIMITS }),
-    );
+    let mut host = Host::with_limits(SMALL_LIMITS);
+    let mut sliced = Host::with_limits(Limits { slice_work: 700, ..SMALL_LIMITS });
     let endless = script("for i = 1, 1e9 do redis.call('hset', '{t}h', i % 900, tostring({})) end");
     for round in 0..40 {
         let call =
             if round == 20 { endless.clone() } else { call_of(random_transaction(&mut random)) };
-        let expected = host.apply(Operation::Call { slot: slot(), call: &call });
+        let expected = host.apply(call_op(&call));
         let (machine, session, sequence) =
             (&mut sliced.machine, sliced.session, Sequence(round + 1));
         let (place, before) = (expected.logged_at, (machine.applied(), machine.state_hash()));
         machine.begin_entry(place.index, Term(1), WallTime(host.now_ms * 1_000));
         machine.begin_time_slice();
         let mut progress = machine.apply_in_slices(move |machine| {
-            let operation = Operation::Call { slot: slot(), call: &call };
             let mut batch = machine.begin_batch(session, sequence).expect("open");
-            batch.apply(place, Some(Command { sequence, operation }))
+            batch.apply(place, Some(Command { sequence, operation: call_op(&call) }))
         });
         let answer = loop {
             match progress {

@@ -22,11 +22,8 @@ fn long_values_are_charged_although_no_argument_or_reply_has_them() {
         ] {
             host.send(command);
             let is_charged = sunstar_meter::used() >= DIGIT_COUNT as u64 / 16;
-            assert_eq!(
-                is_charged,
-                version.rules().meters_all_bytes(),
-                "{command} in version {version}"
-            );
+            let expected = version.rules().meters_all_bytes();
+            assert_eq!(is_charged, expected, "{command} in version {version}");
         }
     }
 }

@@ -111,8 +111,8 @@ fn version_token(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
             hidden => format!("{prefix}{version}-{hidden}"),
         });
     }
-    let WatchMark { version, command_position: position } = space.watch_mark(key)?;
-    Some(format!("{prefix}{version}.{position}"))
+    let WatchMark { version, command_position } = space.watch_mark(key)?;
+    Some(format!("{prefix}{version}.{command_position}"))
 }
 
 fn token_database(sign: &[u8]) -> u8 {

@@ -1,15 +1,12 @@
 use std::collections::BTreeMap;
 
-use sunstar_base::{GroupId, Sequence, SessionId, SlotSet, Term, WallTime};
+use sunstar_base::{GroupId, Sequence, SessionId, SlotSet, WallTime};
 use sunstar_store::table::CHUNK_LEN;
 
 use super::*;
-use crate::{
-    Answer, Command, Operation, PieceError, Position, Restorer, SlotPieces, Status, WrongSlot,
-};
+use crate::{Answer, Operation, PieceError, Restorer, SlotPieces, Status, WrongSlot};
 
 struct TestGroup {
-    id: GroupId,
     machine: Machine,
     session: SessionId,
     sequence: u64,
@@ -17,42 +14,27 @@ struct TestGroup {
 
 impl TestGroup {
     fn new(id: u32, served: &SlotSet) -> Self {
-        let mut machine = Machine::new(GroupId(id), served);
-        machine.begin_entry(Index(1), Term(1), WallTime(1));
-        let session = machine.open_session(0).expect("there is room");
-        Self { id: GroupId(id), machine, session, sequence: 0 }
+        let (machine, session) = Machine::new(GroupId(id), served).with_session(WallTime(1));
+        Self { machine, session, sequence: 0 }
     }
 
     fn entry(&mut self) -> &mut Machine {
-        let index = self.machine.applied().0.0 + 1;
-        self.machine.begin_entry(Index(index), Term(1), WallTime(1));
-        &mut self.machine
+        self.machine.begin_next_entry(WallTime(1))
     }
 
     fn execute(&mut self, operation: Operation<'_>) -> Answer {
         self.sequence += 1;
-        let sequence = Sequence(self.sequence);
-        self.apply_with_sequence(sequence, operation)
+        self.apply_with_sequence(self.sequence, operation)
     }
 
-    fn apply_with_sequence(&mut self, sequence: Sequence, operation: Operation<'_>) -> Answer {
+    fn apply_with_sequence(&mut self, sequence: u64, operation: Operation<'_>) -> Answer {
         let session = self.session;
-        let place = Position { index: self.entry().applied().0, position: 0 };
-        let mut batch = self.machine.begin_batch(session, Sequence(1)).expect("open");
-        batch.apply(place, Some(Command { sequence, operation }))
+        let mut batch = self.entry().begin_batch(session, Sequence(1)).expect("open");
+        batch.apply_op(0, sequence, operation)
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Status {
         self.execute(Operation::Put { key, value }).status
-    }
-
-    fn clone_via_snapshot(&self) -> Machine {
-        let mut snapshot = self.machine.snapshot();
-        let mut restore = Restorer::new(self.id);
-        while let Some(chunk) = snapshot.next_chunk(200) {
-            restore.read_chunk(&chunk).expect("as it was written");
-        }
-        restore.finish().expect("all of it")
     }
 
     /// Asserts that the incremental hashes and sizes match the content, also after restoring a snapshot.
@@ -60,7 +42,7 @@ impl TestGroup {
         let hash = self.machine.state_hash();
         assert_eq!(hash, self.machine.recomputed_state_hash());
         assert_eq!(self.machine.data_size(), self.machine.recomputed_data_size());
-        let restored = self.clone_via_snapshot();
+        let restored = self.machine.clone_via_snapshot(200);
         assert_eq!((restored.state_hash(), restored.recomputed_state_hash()), (hash, hash));
         assert_eq!(restored.bytes(), self.machine.bytes());
         assert_eq!(restored.slot_counts(), self.machine.slot_counts());
@@ -83,12 +65,6 @@ fn state(error: SlotError) -> SlotState {
     }
 }
 
-fn import_all(group: &mut TestGroup, pieces: &mut SlotPieces, about_bytes: usize) {
-    while let Some(piece) = pieces.next_piece(about_bytes) {
-        group.entry().import_chunk(&piece).expect("the next one");
-    }
-}
-
 type KeyValueMap = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A slot that is randomly written and migrated, with a model of its expected content.
@@ -103,8 +79,6 @@ struct RandomMigration {
     current_import: Option<(Index, SlotExport)>,
     remaining_chunks: Option<SlotPieces>,
     is_round_done: bool,
-    /// The most recently imported chunk, for testing duplicates.
-    last_chunk: Vec<u8>,
 }
 
 impl RandomMigration {
@@ -112,17 +86,15 @@ impl RandomMigration {
         let (source, target) = source_and_target();
         let mut rng = fastrand::Rng::with_seed(seed);
         let key_count = [3, 12, 60, 400][rng.usize(..4)];
-        let (model, last_chunk) = (KeyValueMap::new(), Vec::new());
         Self {
             rng,
             source,
             target,
-            model,
+            model: KeyValueMap::new(),
             key_count,
             current_import: None,
             remaining_chunks: None,
             is_round_done: false,
-            last_chunk,
         }
     }
 
@@ -166,8 +138,7 @@ impl RandomMigration {
         self.is_round_done = piece.is_none();
         if let Some(piece) = piece {
             let arrival = self.target.entry().import_chunk(&piece).expect("the next one");
-            self.last_chunk = piece;
-            let again = self.target.entry().import_chunk(&self.last_chunk);
+            let again = self.target.entry().import_chunk(&piece);
             assert_eq!(again, Ok(arrival), "a piece that is there already");
             return;
         }
@@ -226,7 +197,7 @@ fn migrated_slot_matches_its_source_despite_concurrent_writes() {
             }
             if step % 64 == 0 {
                 // Another replica takes over from a snapshot.
-                random.target.machine = random.target.clone_via_snapshot();
+                random.target.machine = random.target.machine.clone_via_snapshot(200);
             }
         }
         random.finish();
@@ -300,7 +271,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
 
     // Importing all chunks is not enough while the source has not frozen the slot.
     let open = source.machine.export(slot).expect("served");
-    import_all(&mut target, &mut open.all_chunks(since), 1);
+    target.machine.import_in_entries(&mut open.all_chunks(since), 1);
     assert_eq!(target.entry().serve_slot(slot, since), missing);
     assert_eq!(target.machine.get(b"{tag}1"), Err(WrongSlot), "nothing is read yet");
     let refused = target.machine.export(slot).err().map(state);
@@ -312,7 +283,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     assert_eq!(source.machine.get(b"{tag}1"), Err(WrongSlot));
     let last = source.machine.export(slot).expect("frozen");
     let SlotState::Arriving(arrival) = target.machine.slot_state(slot) else { panic!("arriving") };
-    import_all(&mut target, &mut last.changes_since(&open, since, arrival.next), 1);
+    target.machine.import_in_entries(&mut last.changes_since(&open, since, arrival.next), 1);
     target.entry().serve_slot(slot, since).expect("it has arrived");
     assert_eq!(target.entry().serve_slot(slot, since), Ok(()));
     assert_eq!(target.machine.get(b"{tag}1"), Ok(Some(&b"one"[..])));
@@ -367,7 +338,7 @@ fn only_the_next_expected_chunk_is_imported() {
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
     let since = target.entry().restart_import(slot, since).expect("under way");
     assert_eq!(target.machine.key_count(), 0);
-    import_all(&mut target, &mut later.all_chunks(since), 200);
+    target.machine.import_in_entries(&mut later.all_chunks(since), 200);
     target.check_invariants();
 
     // Content that differs from the source's is not served, even after the final round.
@@ -392,7 +363,7 @@ fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     let carry = |from: &mut TestGroup, to: &mut TestGroup, frozen: Index| {
         let since = to.entry().begin_import(slot).expect("absent");
         let export = from.machine.export(slot).expect("frozen");
-        import_all(to, &mut export.all_chunks(since), 100);
+        to.machine.import_in_entries(&mut export.all_chunks(since), 100);
         to.entry().serve_slot(slot, since).expect("it has arrived");
         from.entry().drop_slot(slot, frozen).expect("frozen");
     };
@@ -400,7 +371,7 @@ fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     assert_eq!(target.put(b"{tag}other", b"v"), Status::Ok);
     let frozen = target.entry().freeze_slot(slot).expect("served");
     carry(&mut target, &mut source, frozen);
-    let late = source.apply_with_sequence(Sequence(1), put);
+    let late = source.apply_with_sequence(1, put);
     assert_eq!(late, Answer { duplicate: true, ..refused });
     assert_eq!(source.machine.get(b"{tag}"), Ok(None));
     assert_eq!(source.machine.get(b"{tag}other"), Ok(Some(&b"v"[..])));

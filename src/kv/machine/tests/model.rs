@@ -104,17 +104,14 @@ pub(super) fn apply(machine: &mut Machine, entry: &Entry) -> Output {
                 let commands: Vec<_> = commands.collect();
                 return Output::Answers(batch.apply_atomic(place(0), &commands));
             }
-            let answers = (0..)
-                .zip(commands)
-                .map(|(position, command)| batch.apply(place(position), command));
-            Output::Answers(answers.collect())
+            let apply = |(position, command)| batch.apply(place(position), command);
+            Output::Answers((0..).zip(commands).map(apply).collect())
         }
         Event::CreateSlot(slot) => Output::SlotOpResult(machine.create_slot(*slot).is_ok()),
         Event::FreezeSlot(slot) => Output::SlotOpResult(machine.freeze_slot(*slot).is_ok()),
         Event::DropSlot(slot) => {
             let named = match machine.slot_state(*slot) {
-                SlotState::Frozen { log_index: since }
-                | SlotState::Arriving(Import { id: since, .. }) => since,
+                SlotState::Frozen { log_index: id } | SlotState::Arriving(Import { id, .. }) => id,
                 SlotState::Absent | SlotState::Served => entry.index,
             };
             Output::SlotOpResult(machine.drop_slot(*slot, named).is_ok())
@@ -133,19 +130,14 @@ pub(super) fn apply(machine: &mut Machine, entry: &Entry) -> Output {
 /// Completes the import of `slot` from a temporary source group that holds `content`.
 fn finish_import(machine: &mut Machine, slot: Slot, content: &BTreeMap<Vec<u8>, Vec<u8>>) -> bool {
     let SlotState::Arriving(Import { id, .. }) = machine.slot_state(slot) else { return false };
-    let mut source = Machine::new(GroupId(9), &SlotSet::full());
-    source.begin_entry(Index(1), Term(1), WallTime(1));
-    let session = source.open_session(0).expect("there is room");
+    let (mut source, session) =
+        Machine::new(GroupId(9), &SlotSet::full()).with_session(WallTime(1));
     let mut batch = source.begin_batch(session, Sequence(1)).expect("open");
-    for (sequence, (key, value)) in (1..).map(Sequence).zip(content) {
-        let command = Command { sequence, operation: Operation::Put { key, value } };
-        batch.apply(Position { index: Index(1), position: 0 }, Some(command));
+    for (sequence, (key, value)) in (1..).zip(content) {
+        batch.apply_op(0, sequence, Operation::Put { key, value });
     }
     source.freeze_slot(slot).expect("served");
-    let mut pieces = source.export(slot).expect("frozen").all_chunks(id);
-    while let Some(piece) = pieces.next_piece(50) {
-        machine.import_chunk(&piece).expect("the next one");
-    }
+    machine.import_all(source.export(slot).expect("frozen").all_chunks(id), 50);
     machine.serve_slot(slot, id).is_ok()
 }
 
@@ -156,6 +148,35 @@ struct ModelSession {
     answers: BTreeMap<u64, Answer>,
 }
 
+impl ModelSession {
+    /// Answers a command, calling `execute` only if its sequence number is new and within the window.
+    fn answer_once(
+        &mut self,
+        sequence: u64,
+        logged_at: Position,
+        execute: impl FnOnce() -> (Status, i64),
+    ) -> Answer {
+        if sequence < self.lowest_sequence {
+            return new_answer(logged_at, Status::Forgotten);
+        }
+        if sequence - self.lowest_sequence >= SESSION_WINDOW_MAX {
+            return new_answer(logged_at, Status::WindowExceeded);
+        }
+        if let Some(first) = self.answers.get(&sequence) {
+            return Answer { duplicate: true, ..first.clone() };
+        }
+        let (status, number) = execute();
+        let answer = Answer { number, ..new_answer(logged_at, status) };
+        self.answers.insert(sequence, answer.clone());
+        answer
+    }
+}
+
+fn new_answer(logged_at: Position, status: Status) -> Answer {
+    Answer { status, number: 0, logged_at, duplicate: false, reply: None }
+}
+
+#[derive(Default)]
 pub(super) struct Model {
     owned: BTreeSet<u16>,
     frozen: BTreeSet<u16>,
@@ -168,10 +189,7 @@ pub(super) struct Model {
 
 impl Model {
     pub(super) fn new(owned: &SlotSet) -> Self {
-        let owned = owned.iter().map(Slot::number).collect();
-        let (frozen, importing) = (BTreeSet::new(), BTreeSet::new());
-        let (keys, sessions) = (BTreeMap::new(), BTreeMap::new());
-        Self { owned, frozen, importing, metadata: Bytes::new(), keys, sessions, now: 0 }
+        Self { owned: owned.iter().map(Slot::number).collect(), ..Self::default() }
     }
 
     pub(super) fn owns(&self, key: &[u8]) -> bool {
@@ -231,7 +249,12 @@ impl Model {
                     self.apply_atomic(&mut state, place(0), commands)
                 } else {
                     let rows = (0..).zip(commands).map(|(position, (sequence, owned))| {
-                        self.apply_command(&mut state, place(position), sequence.0, owned)
+                        let Some(operation) = owned.operation() else {
+                            return new_answer(place(position), Status::UnknownCommand);
+                        };
+                        state.answer_once(sequence.0, place(position), || {
+                            self.apply_operation(operation)
+                        })
                     });
                     rows.collect()
                 };
@@ -296,41 +319,14 @@ impl Model {
         id
     }
 
-    fn apply_command(
-        &mut self,
-        session: &mut ModelSession,
-        logged_at: Position,
-        sequence: u64,
-        owned: &OwnedOp,
-    ) -> Answer {
-        let answer =
-            |status, number| Answer { status, number, logged_at, duplicate: false, reply: None };
-        let Some(operation) = owned.operation() else { return answer(Status::UnknownCommand, 0) };
-        if sequence < session.lowest_sequence {
-            return answer(Status::Forgotten, 0);
-        }
-        if sequence - session.lowest_sequence >= SESSION_WINDOW_MAX {
-            return answer(Status::WindowExceeded, 0);
-        }
-        if let Some(first) = session.answers.get(&sequence) {
-            return Answer { duplicate: true, ..first.clone() };
-        }
-        let (status, number) = self.apply_operation(operation);
-        session.answers.insert(sequence, answer(status, number));
-        answer(status, number)
-    }
-
     fn apply_atomic(
         &mut self,
         session: &mut ModelSession,
         first: Position,
         commands: &[(Sequence, OwnedOp)],
     ) -> Vec<Answer> {
-        let is_new = |sequence: u64| {
-            (session.lowest_sequence..session.lowest_sequence + SESSION_WINDOW_MAX)
-                .contains(&sequence)
-                && !session.answers.contains_key(&sequence)
-        };
+        let window = session.lowest_sequence..session.lowest_sequence + SESSION_WINDOW_MAX;
+        let is_new = |number| window.contains(&number) && !session.answers.contains_key(&number);
         let all_new = commands.iter().all(|(sequence, _)| is_new(sequence.0));
         let all_known = commands.iter().all(|(_, owned)| owned.operation().is_some());
         let outcomes = if all_new && all_known {
@@ -339,30 +335,13 @@ impl Model {
             vec![(Status::Aborted, 0); commands.len()]
         };
         let rows = (first.position..).zip(commands).zip(outcomes);
-        let answers = rows.map(|((position, (sequence, owned)), (status, number))| {
+        let answers = rows.map(|((position, (sequence, owned)), outcome)| {
             let logged_at = Position { position, ..first };
-            let answer = |status, number| Answer {
-                status,
-                number,
-                logged_at,
-                duplicate: false,
-                reply: None,
-            };
-            if !all_known {
-                let known = owned.operation().is_some();
-                return answer(if known { Status::Aborted } else { Status::UnknownCommand }, 0);
+            match owned.operation() {
+                None => new_answer(logged_at, Status::UnknownCommand),
+                Some(_) if !all_known => new_answer(logged_at, Status::Aborted),
+                Some(_) => session.answer_once(sequence.0, logged_at, || outcome),
             }
-            if sequence.0 < session.lowest_sequence {
-                return answer(Status::Forgotten, 0);
-            }
-            if sequence.0 - session.lowest_sequence >= SESSION_WINDOW_MAX {
-                return answer(Status::WindowExceeded, 0);
-            }
-            if let Some(first) = session.answers.get(&sequence.0) {
-                return Answer { duplicate: true, ..first.clone() };
-            }
-            session.answers.insert(sequence.0, answer(status, number));
-            answer(status, number)
         });
         answers.collect()
     }
@@ -491,10 +470,8 @@ impl EntryGenerator {
                     std::iter::repeat_with(|| self.random_key()).take(9).collect::<Vec<_>>();
                 let of_slot = others.into_iter().filter(|key| Slot::of_key(key) == slot);
                 let keys: Vec<_> = of_slot.chain([key]).collect();
-                Event::EndImport(
-                    slot,
-                    keys.into_iter().map(|key| (key, self.random_value())).collect(),
-                )
+                let content = keys.into_iter().map(|key| (key, self.random_value())).collect();
+                Event::EndImport(slot, content)
             }
         }
     }
@@ -522,7 +499,7 @@ impl EntryGenerator {
     /// Generates an atomic batch of a few commands on one slot, mostly with new sequence numbers.
     fn atomic_batch(&mut self) -> Event {
         let count = self.rng.u64(1..6);
-        let first = self.random_key();
+        let slot = Slot::of_key(&self.random_key());
         let session = self.random_session();
         let (id, highest) = *session;
         session.1 += count;
@@ -534,10 +511,7 @@ impl EntryGenerator {
         };
         let commands = (1..=count).map(|step| {
             let mut command = self.random_command();
-            while command
-                .operation()
-                .is_some_and(|it| Slot::of_key(it.key()) != Slot::of_key(&first))
-            {
+            while command.operation().is_some_and(|it| Slot::of_key(it.key()) != slot) {
                 command = self.random_command();
             }
             (Sequence(before + step), command)

@@ -2,8 +2,8 @@ use sunstar_base::limits::ANNEX_MAX;
 use sunstar_base::{Bytes, ClusterVersion};
 
 use super::*;
+use crate::Operation;
 use crate::state::metadata::CHUNK_BYTES;
-use crate::{Command, Operation, Position};
 
 const GROUP: GroupId = GroupId(3);
 
@@ -17,9 +17,7 @@ fn sample_machine() -> Machine {
     let mut batch = machine.begin_batch(session, Sequence(2)).expect("open");
     for step in 1..=12 {
         let key = format!("{{tag}}{step}");
-        let operation = Operation::Put { key: key.as_bytes(), value: b"value" };
-        let command = Command { sequence: Sequence(step * 3), operation };
-        batch.apply(Position { index: Index(5), position: 0 }, Some(command));
+        batch.apply_op(0, step * 3, Operation::Put { key: key.as_bytes(), value: b"value" });
     }
     machine.set_host_metadata(Bytes::copy_of(b"an annex"));
     machine
@@ -212,11 +210,8 @@ fn each_slot_has_one_state() {
     assert_eq!(error_of(&[&header, &frozen(2, 6)]), bad(2), "frozen by an entry to come");
     assert_eq!(error_of(&[&header, &importing(2, 4)]), bad(2), "an unknown flag");
     assert_eq!(error_of(&[&header, &importing(16_384, 0)]), bad(16_384));
-    assert_eq!(
-        error_of(&[&header, &importing_record_at(2, u64::MAX, 2)]),
-        bad(2),
-        "no piece could follow"
-    );
+    let error = error_of(&[&header, &importing_record_at(2, u64::MAX, 2)]);
+    assert_eq!(error, bad(2), "no piece could follow");
     let misplaced = RestoreError::MisplacedRecord;
     assert_eq!(error_of(&[&header, &frozen(2, 5), &served(4, 9)]), misplaced(kind::SERVED_SLOTS));
     let session = encode_record(kind::SESSION_RECORD, &[8, 0, 1]);

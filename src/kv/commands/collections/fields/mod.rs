@@ -123,7 +123,9 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         // The fields are removed in a second edit, so that `WATCH` and keyspace events see the key created and deleted.
         Some(TtlChange::Expired) => {
             space.modify(args[1], Hash, |hash| {
-                pairs.iter().for_each(|[it, _]| _ = hash.remove(it))
+                for [field, _] in pairs {
+                    _ = hash.remove(field);
+                }
             })?;
             &[HSET, HDEL]
         }

@@ -112,10 +112,8 @@ impl<'a> FieldOptions<'a> {
                     let lifetime = options.unset_ttl(sets)?;
                     let time =
                         words.split_off_first().ok_or(static_error("ERR missing expire time"))?;
-                    *lifetime = Some(TtlChange::from_deadline(
-                        parse_time(space, until, time, args[0])?,
-                        space,
-                    ));
+                    let deadline = parse_time(space, until, time, args[0])?;
+                    *lifetime = Some(TtlChange::from_deadline(deadline, space));
                 }
             }
         }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
+use sunstar_base::{ClusterVersion, Slot};
 use sunstar_commands::{Command, Flags, ScriptMode};
 use sunstar_generator::{KEYS_MAX, Sample};
 use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
@@ -100,7 +100,7 @@ impl Request {
 
     pub(super) fn set_up_groups(&self, route: Route, fills: KeyStates) -> Groups {
         let uses_all = uses_keyspace(self.sample.command);
-        let mut groups = Groups::new(route.crosses_groups(), uses_all);
+        let mut groups = Groups::new(ClusterVersion::NEWEST, route.crosses_groups(), uses_all);
         for (key, &fill) in fills[..self.key_count()].iter().enumerate() {
             groups.set_up_key(key, fill, self.sample.content, self.has_ttls);
             if self.watches_keys && fill != Setup::Expired {

@@ -7,9 +7,7 @@ use fastrand::Rng;
 use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
-use sunstar_base::{
-    ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
-};
+use sunstar_base::{ClusterVersion, GroupId, Sequence, SessionId, Slot, SlotSet, WallTime};
 use sunstar_generator::{Content, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
@@ -18,7 +16,7 @@ use sunstar_txn::{Answer, Step, Transaction};
 
 use crate::commands::tests::locks::lock_call;
 use crate::state::transactions::unfinished_txns;
-use crate::{Command, Limits, Machine, Operation, Position, SizeLimit, SlotState, Status};
+use crate::{Limits, Machine, Operation, SizeLimit, SlotState, Status};
 
 /// The keys for test commands, followed by one that no command uses, in ascending slot order.
 pub(super) const KEYS: [&str; KEYS_MAX + 1] = ["{b}0", "{c}1", "{d}2", "{e}3", "{a}4"];
@@ -86,6 +84,7 @@ pub(super) struct DumpedValue {
 }
 
 /// The state machines under test: a single group, or one group for each of [`SLOTS`].
+#[derive(Default)]
 pub(super) struct Groups {
     machines: Vec<(Machine, SessionId)>,
     now_ms: u64,
@@ -114,33 +113,17 @@ impl Resource {
 
 impl Groups {
     /// Creates the groups. Creating all slots is slow, so most tests have only the slots of their keys.
-    pub(super) fn new(are_several: bool, have_all_slots: bool) -> Self {
-        Self::with_version(ClusterVersion::NEWEST, are_several, have_all_slots)
-    }
-
-    pub(super) fn with_version(
-        version: ClusterVersion,
-        are_several: bool,
-        have_all_slots: bool,
-    ) -> Self {
+    pub(super) fn new(version: ClusterVersion, are_several: bool, have_all_slots: bool) -> Self {
         let mut served = vec![SlotSet::new(); if are_several { SLOTS.len() } else { 1 }];
         for slot in if have_all_slots { Slot::all().collect() } else { SLOTS.to_vec() } {
             served[if are_several { group_of(slot) } else { 0 }].insert(slot);
         }
         let start = |(slots, number)| {
-            let mut machine = Machine::with_version(version, GroupId(number), slots);
-            machine.begin_entry(Index(1), Term(1), WallTime(START_MS * 1_000));
-            let session = machine.open_session(0).expect("the first");
-            (machine, session)
+            Machine::with_version(version, GroupId(number), slots)
+                .with_session(WallTime(START_MS * 1_000))
         };
         let machines = served.iter().zip(1..).map(start).collect();
-        Self {
-            machines,
-            now_ms: START_MS,
-            exhausted: None,
-            access_fault: None,
-            watched: Vec::new(),
-        }
+        Self { machines, now_ms: START_MS, ..Self::default() }
     }
 
     pub(super) fn set_up_key(&mut self, key: usize, fill: Setup, content: Content, expires: bool) {
@@ -191,7 +174,7 @@ impl Groups {
                 self.begin_entry(slot).serve_slot(slot, arrival.id).unwrap();
             }
             (_, AccessFault::PipelineLock) => {
-                self.apply_final_step(slot, &Step::Release.of_claim(RIVAL))
+                self.apply_final_step(slot, &Step::Release.of_claim(RIVAL));
             }
             _ => self.apply_final_step(slot, &Step::Drop.of(&rival_transaction())),
         }
@@ -214,15 +197,13 @@ impl Groups {
     pub(super) fn write(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
         let (session, shortage) = (self.machines[self.machine_index(slot)].1, self.exhausted);
         let machine = self.begin_entry(slot);
-        let index = machine.applied().0;
-        let sequence = Sequence(index.0);
+        let sequence = Sequence(machine.applied().0.0);
         let mut batch = machine.begin_batch(session, sequence).expect("open");
         batch.set_staging_owner(Some(Owner::default()));
         if let Some(Resource::StringBytes(bytes)) = shortage {
             batch.limit_string_length(bytes);
         }
-        let command = Command { sequence, operation: Operation::Call { slot, call } };
-        let answer = batch.apply(Position { index, position: 0 }, Some(command));
+        let answer = batch.apply_op(0, sequence.0, Operation::Call { slot, call });
         (answer.status == Status::Ok).then(|| answer.reply.expect("it has one").to_vec())
     }
 
@@ -285,12 +266,8 @@ impl Groups {
             let tables = self.machine(slot).tables();
             let hashes = tables.slot_entries(slot, 0).map(Entry::recomputed_content_hash);
             assert_eq!(hashes.fold(0, u64::wrapping_add), tables.slot_content_hash(slot));
-            assert!(
-                tables.serves(slot)
-                    && !tables.has_locks()
-                    && unfinished_txns(tables).next().is_none(),
-                "slot {slot}"
-            );
+            assert!(tables.serves(slot) && !tables.has_locks(), "slot {slot}");
+            assert!(unfinished_txns(tables).next().is_none(), "slot {slot}");
         }
     }
 
@@ -305,17 +282,15 @@ impl Groups {
         let freeze = machine.freeze_slot(slot).unwrap();
         let export = machine.export(slot).unwrap();
         machine.drop_slot(slot, freeze).unwrap();
-        let mut pieces = export.all_chunks(machine.begin_import(slot).unwrap());
-        while let Some(piece) = pieces.next_piece(1_000) {
-            machine.import_chunk(&piece).unwrap();
-        }
+        let round = export.all_chunks(machine.begin_import(slot).unwrap());
+        machine.import_all(round, 1_000);
     }
 
     fn begin_entry(&mut self, slot: Slot) -> &mut Machine {
         let (position, mut limits) = (self.machine_index(slot), Limits::STANDARD);
         let machine = &mut self.machines[position].0;
         // Advance the clock after `begin_entry`, so that the call sees expired keys that have not been removed.
-        machine.begin_entry(machine.applied().0.next(), Term(1), machine.clock());
+        machine.begin_next_entry(machine.clock());
         machine.advance_clock(WallTime(self.now_ms * 1_000));
         let full = SizeLimit { bytes_max: 1, is_hard: true };
         match self.exhausted {

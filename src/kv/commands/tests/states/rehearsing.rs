@@ -31,13 +31,8 @@ pub(super) fn run_at_gateway(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u
 pub(super) fn delegate(groups: &mut Groups, call: Vec<u8>, is_beside: bool) -> Option<Vec<u8>> {
     let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
     let primary_group = slots[..if is_beside { slots.len() } else { 1 }].to_vec();
-    run_coordinator(
-        groups,
-        Gateway { primary_group, ..Gateway::default() },
-        Method::Delegated,
-        &slots,
-        call,
-    )
+    let gateway = Gateway { primary_group, ..Gateway::default() };
+    run_coordinator(groups, gateway, Method::Delegated, &slots, call)
 }
 
 fn run_coordinator(
@@ -108,17 +103,11 @@ impl Host<Vec<u8>> for Gateway {
         self.pending_steps.push_back((slot, call, true));
     }
 
-    fn begin_rehearsal(
-        &mut self,
-        call: &Vec<u8>,
-        it: &Transaction,
-        slot_ranges: Option<&SlotRanges>,
-    ) {
-        let (nonce, primary_slot, slot_ranges) = (it.nonce, it.home, slot_ranges.cloned());
+    fn begin_rehearsal(&mut self, call: &Vec<u8>, it: &Transaction, ranges: Option<&SlotRanges>) {
         let setting = RehearsalConfig {
-            nonce,
-            primary_slot,
-            slot_ranges,
+            nonce: it.nonce,
+            primary_slot: it.home,
+            slot_ranges: ranges.cloned(),
             string_bytes_max: usize::MAX,
             call_bytes_max: CALL_MAX,
             version_rules: sunstar_base::Rules::NEWEST,

@@ -92,7 +92,7 @@ fn valid_request(of_row: &Request, repeats: usize, random: &mut Rng) -> Request 
 
 fn populated_groups(request: &Request, version: ClusterVersion, way: CallPath) -> Groups {
     let is_direct = matches!(way, CallPath::Routed(Route::Direct));
-    let mut groups = Groups::with_version(version, !is_direct, false);
+    let mut groups = Groups::new(version, !is_direct, false);
     for key in 0..request.key_count() {
         groups.set_up_key(key, Setup::Populated, request.sample.content, false);
     }

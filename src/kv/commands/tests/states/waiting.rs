@@ -83,8 +83,6 @@ fn check(request: &Request, key: usize, disturbance: InjectedFault, is_early: bo
     let has_taken = !matches!(reply[0], b'-' | b'+');
     let expected =
         if has_taken { &request.send(&mut undisturbed, Route::Direct).unwrap() } else { &reply };
-    assert_eq!(
-        Outcome::new(request, &reply, &groups),
-        Outcome::new(request, expected, &undisturbed)
-    );
+    let outcome = Outcome::new(request, &reply, &groups);
+    assert_eq!(outcome, Outcome::new(request, expected, &undisturbed));
 }

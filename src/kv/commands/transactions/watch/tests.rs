@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::call::call_of;
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 
-use crate::{Command, Machine, Operation, Position, Restorer, Status};
+use crate::{Machine, Operation, Status};
 
 fn test_slot() -> Slot {
     Slot::of_key(b"{t}")
@@ -21,15 +21,13 @@ struct TestGroup {
 
 impl TestGroup {
     fn new(id: u32, served: &SlotSet) -> Self {
-        let mut machine = Machine::new(GroupId(id), served);
-        machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
-        let session = machine.open_session(0).expect("the first");
+        let (machine, session) =
+            Machine::new(GroupId(id), served).with_session(WallTime(1_000_000));
         Self { machine, session, sequence: 0, position_in_entry: 0 }
     }
 
     fn begin_entry(&mut self, now_ms: u64) {
-        let index = self.machine.applied().0.next();
-        self.machine.begin_entry(index, Term(1), WallTime(now_ms * 1_000));
+        self.machine.begin_next_entry(WallTime(now_ms * 1_000));
         self.position_in_entry = 0;
     }
 
@@ -37,11 +35,10 @@ impl TestGroup {
     fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Vec<u8> {
         self.sequence += 1;
         let (sequence, call) = (Sequence(self.sequence), call_of(args));
-        let place = Position { index: self.machine.applied().0, position: self.position_in_entry };
-        self.position_in_entry += 1;
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
         let operation = Operation::Call { slot: test_slot(), call: &call };
-        let answer = batch.apply(place, Some(Command { sequence, operation }));
+        let answer = batch.apply_op(self.position_in_entry, self.sequence, operation);
+        self.position_in_entry += 1;
         assert_eq!(answer.status, Status::Ok);
         answer.reply.expect("a call has a reply").to_vec()
     }
@@ -51,15 +48,6 @@ impl TestGroup {
         let (status, reply) = self.machine.call(test_slot(), &call).expect("served");
         assert_eq!(status, Status::Ok);
         parse_tokens(&reply)
-    }
-
-    fn restored(self) -> Self {
-        let (mut restore, mut snapshot) =
-            (Restorer::new(self.machine.group()), self.machine.snapshot());
-        while let Some(chunk) = snapshot.next_chunk(64) {
-            restore.read_chunk(&chunk).expect("as it was written");
-        }
-        Self { machine: restore.finish().expect("as it was written"), ..self }
     }
 }
 
@@ -208,10 +196,8 @@ impl WatchSimulation {
         match self.rng.u8(..40) {
             0 => self.move_slot(),
             1 => {
-                let home = self.groups[self.owner].machine.group().0;
-                let empty = TestGroup::new(home, &SlotSet::new());
-                let group = std::mem::replace(&mut self.groups[self.owner], empty);
-                self.groups[self.owner] = group.restored();
+                let machine = &mut self.groups[self.owner].machine;
+                *machine = machine.clone_via_snapshot(64);
             }
             2..15 if self.watchers.len() < 6 => self.start_watcher(),
             _ => self.apply_random_entry(),
@@ -322,10 +308,7 @@ impl WatchSimulation {
         let since = target.machine.begin_import(test_slot()).expect("absent");
         let first = source.machine.export(test_slot()).expect("served");
         let mut pieces = first.all_chunks(since);
-        while let Some(piece) = pieces.next_piece(50) {
-            target.begin_entry(self.now);
-            target.machine.import_chunk(&piece).expect("the next one");
-        }
+        target.machine.import_in_entries(&mut pieces, 50);
         // Writes during the migration are sent in a second round.
         source.begin_entry(self.now);
         let key = format!("{{t}}{}", self.rng.u8(..4));
@@ -337,10 +320,7 @@ impl WatchSimulation {
         let frozen = source.machine.freeze_slot(test_slot()).expect("served");
         let last = source.machine.export(test_slot()).expect("frozen");
         let mut pieces = last.changes_since(&first, since, pieces.sequence());
-        while let Some(piece) = pieces.next_piece(50) {
-            target.begin_entry(self.now);
-            target.machine.import_chunk(&piece).expect("the next one");
-        }
+        target.machine.import_in_entries(&mut pieces, 50);
         target.begin_entry(self.now);
         target.machine.serve_slot(test_slot(), since).expect("it has arrived");
         source.machine.drop_slot(test_slot(), frozen).expect("frozen");
@@ -383,11 +363,8 @@ fn watch_mark_lasts_while_referenced_up_to_a_day() {
     let marks = |group: &TestGroup| group.machine.tables().marker_count();
     let first = watch(&mut group, 1_000);
     assert_eq!(watch(&mut group, 1_000), first, "both rely on one");
-    assert_eq!(
-        (group.machine.key_count(), group.machine.once_count()),
-        (0, 0),
-        "a mark is neither"
-    );
+    let counts = (group.machine.key_count(), group.machine.once_count());
+    assert_eq!(counts, (0, 0), "a mark is neither");
     assert_eq!(group.call(&["UNWATCH", "{t}a", &first]), b"+OK\r\n");
     assert_eq!(group.call(&["UNWATCH", "{t}a", "7.0"]), b"+OK\r\n");
     assert_eq!(marks(&group), 1);

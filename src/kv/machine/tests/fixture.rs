@@ -1,0 +1,77 @@
+//! Helpers with which all of the crate's tests drive a state machine.
+
+use super::*;
+use crate::{Batch, SlotPieces};
+
+impl Machine {
+    /// Begins the first log entry at `time`, and opens a session in it.
+    pub(crate) fn with_session(mut self, time: WallTime) -> (Self, SessionId) {
+        self.begin_entry(Index(1), Term(1), time);
+        let session = self.open_session(0).expect("no other session is open");
+        (self, session)
+    }
+
+    pub(crate) fn begin_next_entry(&mut self, time: WallTime) -> &mut Self {
+        self.begin_entry(self.applied().0.next(), Term(1), time);
+        self
+    }
+
+    /// Returns a replica restored from a snapshot, in chunks of about `chunk_bytes`.
+    pub(crate) fn clone_via_snapshot(&self, chunk_bytes: usize) -> Self {
+        restore(self.group(), &snapshot_chunks(&mut self.snapshot(), chunk_bytes))
+    }
+
+    /// Imports a round of a slot migration within the current log entry.
+    pub(crate) fn import_all(&mut self, mut round: SlotPieces, chunk_bytes: usize) {
+        while let Some(chunk) = round.next_piece(chunk_bytes) {
+            self.import_chunk(&chunk).expect("the chunks are in order");
+        }
+    }
+
+    /// Imports a round of a slot migration, with one log entry per chunk.
+    pub(crate) fn import_in_entries(&mut self, round: &mut SlotPieces, chunk_bytes: usize) {
+        while let Some(chunk) = round.next_piece(chunk_bytes) {
+            let (_, _, time) = self.applied();
+            self.begin_next_entry(time).import_chunk(&chunk).expect("the chunks are in order");
+        }
+    }
+
+    /// Gives reads the current log entry's memory budget, and limits their replies to the state's size.
+    pub(crate) fn use_entry_limit_for_reads(&mut self) {
+        let bytes = self.tables().memory();
+        let room = Budget::new(self.budget.size_limit, &self.limits, bytes, 0);
+        (self.state_mut().read_budget, self.state_mut().read_reply_bytes_max) = (room, bytes);
+    }
+
+    /// Takes the largest memory requirement of the stopped commands, in bytes.
+    pub(crate) fn take_needed_memory_bytes(&mut self) -> Option<u64> {
+        self.take_memory_need().map(|need| need.bytes)
+    }
+
+    /// Like [`Self::call`], with chunked replies enabled if `owner` is given.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub(crate) fn call_with_owner(
+        &self,
+        owner: Option<Owner>,
+        slot: Slot,
+        call: &[u8],
+    ) -> Result<(Status, Vec<u8>), WrongSlot> {
+        let answer = self.answer_call(owner, slot, call);
+        if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
+    }
+}
+
+impl Batch<'_> {
+    /// Applies a command at `position` in the current log entry.
+    pub(crate) fn apply_op(
+        &mut self,
+        position: u32,
+        sequence: u64,
+        operation: Operation<'_>,
+    ) -> Answer {
+        let command = Command { sequence: Sequence(sequence), operation };
+        self.apply(Position { index: self.log_index, position }, Some(command))
+    }
+}
