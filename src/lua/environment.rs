@@ -34,13 +34,11 @@ impl Environment {
         let builder = GlobalsBuilder { heap };
         let libraries = builder.build_libraries(has_clock);
 
-        let script = builder.build_globals(&libraries);
-        builder.set(script, "KEYS", Value::Boolean(false));
-        builder.set(script, "ARGV", Value::Boolean(false));
-        builder.finish_globals(
-            script,
-            builder.add_redis(&[LibraryKind::Redis, LibraryKind::RedisEval]),
-        );
+        let script_globals = builder.build_globals(&libraries);
+        builder.set(script_globals, "KEYS", Value::Boolean(false));
+        builder.set(script_globals, "ARGV", Value::Boolean(false));
+        let redis = builder.add_redis(&[LibraryKind::Redis, LibraryKind::RedisEval]);
+        builder.finish_globals(script_globals, redis);
 
         let function_globals = builder.build_globals(&libraries);
         builder.finish_globals(function_globals, builder.add_redis(&[LibraryKind::Redis]));
@@ -56,10 +54,10 @@ impl Environment {
         for word in COMMON_STRINGS.split(' ') {
             heap.root(heap.string_value(word));
         }
-        let [script, load_globals, function_globals, globals_proxy] =
-            [script, load_globals, function_globals, globals_proxy]
+        let [script_globals, load_globals, function_globals, globals_proxy] =
+            [script_globals, load_globals, function_globals, globals_proxy]
                 .map(|table| heap.root(Value::Table(table)));
-        Self { script_globals: script, load_globals, function_globals, globals_proxy }
+        Self { script_globals, load_globals, function_globals, globals_proxy }
     }
 }
 

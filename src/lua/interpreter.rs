@@ -107,16 +107,9 @@ impl Interpreter {
                 let (run, globals) =
                     (&mut LibraryState::new(prices, &mut self.buffers, None, 0), self.environment);
                 self.state.begin_generation();
-                check_loaded(
-                    &self.state.load(
-                        terms,
-                        run,
-                        chunk,
-                        globals.load_globals,
-                        globals.globals_proxy,
-                    ),
-                    prices,
-                )?;
+                let loaded =
+                    self.state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy);
+                check_loaded(&loaded, prices)?;
                 Ok(run.registry.close().map(|(function, _)| function).collect())
             });
         let functions: Vec<_> = self.finish(result)?;
@@ -146,10 +139,8 @@ impl Interpreter {
             [invocation.keys, invocation.args].map(|it| root_string_table(state.heap(), it));
         let mut name = None;
         let outcome = if let Some(wanted) = invocation.function {
-            check_loaded(
-                &state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy),
-                prices,
-            )?;
+            let loaded = state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy);
+            check_loaded(&loaded, prices)?;
             let (function, callback) = run.registry.close_and_take(wanted)?;
             name = Some(function.name);
             state.invoke(run, callback, globals.function_globals, input)
@@ -198,7 +189,7 @@ impl Interpreter {
             }
         };
         if let Some(text) = wrong_shebang {
-            return Err(Error::ErrorReply(text));
+            return Err(Error::Redis(text));
         }
         // All cluster versions share the cached chunks, so compiling uses the oldest metering rules.
         let terms = Budget {
@@ -260,7 +251,7 @@ impl Interpreter {
         let exceeded =
             |limit| format!("ERR Script exceeded the limit of {limit}: do less in each call");
         match fault {
-            Error::ErrorReply(text) => Ok(text),
+            Error::Redis(text) => Ok(text),
             Error::Message(text) | Error::Argument(_, text) => Ok(format!("ERR {text}")),
             Error::Thrown => Ok("ERR unknown error".into()),
             Error::LimitReached(ExitStatus::OutOfMemory) => {
@@ -284,7 +275,7 @@ impl Interpreter {
 }
 
 fn load_error(doing: &str, cause: &[u8]) -> Error {
-    Error::ErrorReply(format!("ERR Error {doing}: {}", String::from_utf8_lossy(cause)))
+    Error::Redis(format!("ERR Error {doing}: {}", String::from_utf8_lossy(cause)))
 }
 
 fn root_string_table(heap: Heap, strings: &[&[u8]]) -> Root {

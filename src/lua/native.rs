@@ -34,7 +34,7 @@ pub(crate) enum Error {
     /// An invalid argument: its zero-based index and the message.
     Argument(usize, String),
     /// A Redis error reply, starting with its error code.
-    ErrorReply(String),
+    Redis(String),
     /// The value that [`Meter::throw`] has pushed is raised as it is.
     Thrown,
     LimitReached(ExitStatus),
@@ -220,7 +220,7 @@ impl<'v> Meter<'v> {
         let (status, value) = match fault {
             Error::Message(text) => (Status::Message, self.new_string(text)),
             Error::Argument(index, text) => (Status::Argument(index), self.new_string(text)),
-            Error::ErrorReply(text) => (Status::Thrown, self.error_reply(text.as_bytes())),
+            Error::Redis(text) => (Status::Thrown, self.error_reply(text.as_bytes())),
             Error::Thrown => return Status::Thrown,
             Error::LimitReached(_) | Error::ReplyTooLong(_) => (Status::Thrown, Ok(Value::Nil)),
         };

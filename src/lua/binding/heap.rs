@@ -61,7 +61,7 @@ impl<'v> Heap<'v> {
     }
 
     pub(crate) fn string_metatable(self) -> Table<'v> {
-        // SAFETY: the Lua thread is alive, and its `string_value` library is loaded.
+        // SAFETY: the Lua thread is alive, and its `string` library is loaded.
         unsafe { Table::new(ffi::sandbox_string_metatable(self.0)) }
     }
 

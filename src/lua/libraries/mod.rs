@@ -113,10 +113,8 @@ impl binding::NativeFunctions for LibraryState<'_> {
     fn call<'v>(&mut self, heap: Heap<'v>, number: usize, values: &[Value<'v>]) -> NativeResult {
         let meter = &Meter::new(heap, self.cost_model);
         self.json_instance = number >> 16;
-        meter.finish_call(LIBRARIES[number >> 8 & 0xff][number & 0xff].1(
-            self,
-            Arguments { values, meter },
-        ))
+        let function = LIBRARIES[number >> 8 & 0xff][number & 0xff].1;
+        meter.finish_call(function(self, Arguments { values, meter }))
     }
 }
 

@@ -36,7 +36,7 @@ const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
 
 /// Returns the error that the functions of `redis` raise.
 pub(super) fn error(message: &str) -> Error {
-    Error::ErrorReply(format!("ERR {message}"))
+    Error::Redis(format!("ERR {message}"))
 }
 
 fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
@@ -62,9 +62,7 @@ fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
 
 fn pcall(run: &mut LibraryState, args: Arguments) -> Result {
     match call(run, args, false) {
-        Err(Error::ErrorReply(text)) => {
-            Ok(args.set_result(args.meter.error_reply(text.as_bytes())?))
-        }
+        Err(Error::Redis(text)) => Ok(args.set_result(args.meter.error_reply(text.as_bytes())?)),
         result => result,
     }
 }
@@ -74,7 +72,7 @@ fn acl_check(run: &mut LibraryState, args: Arguments) -> Result {
     args.meter.charge(200, 0)?;
     let is_permitted =
         with_command(args, &mut run.buffers.argument_text, |command| host.permits(command))?;
-    Ok(args.set_result(Value::Boolean(is_permitted.map_err(Error::ErrorReply)?)))
+    Ok(args.set_result(Value::Boolean(is_permitted.map_err(Error::Redis)?)))
 }
 
 /// Passes the arguments to `host` as a command. They count as memory, because the host may store them.

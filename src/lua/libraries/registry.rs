@@ -46,7 +46,7 @@ pub(super) fn register(run: &mut LibraryState, args: Arguments) -> Result {
         _ => Err(error("wrong number of arguments to redis.register_function")),
     }?;
     let key = registered.0.name.as_bytes().to_ascii_lowercase();
-    shebang::check_name(&key).map_err(|text| Error::ErrorReply(text.into()))?;
+    shebang::check_name(&key).map_err(|text| Error::Redis(text.into()))?;
     if run.registry.functions.insert(key, registered).is_some() {
         return Err(error("Function already exists in the library"));
     }

@@ -118,11 +118,8 @@ fn packed_size(_: &mut LibraryState, args: Arguments) -> Result {
     let mut size = 0;
     for field in parse_format(args)? {
         check_argument(field.format_char != b's', 0, "option 's' has no fixed size")?;
-        check_argument(
-            (field.format_char, field.size) != (b'c', 0),
-            0,
-            "option 'c0' has no fixed size",
-        )?;
+        let has_fixed_size = (field.format_char, field.size) != (b'c', 0);
+        check_argument(has_fixed_size, 0, "option 'c0' has no fixed size")?;
         size += field.padding(size) + field.size;
     }
     Ok(args.set_result(number::count_to_value(size)))

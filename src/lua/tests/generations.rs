@@ -85,10 +85,9 @@ fn a_shared_source_is_not_mistaken_for_an_earlier_one() {
                 [(&passing, &*format!(":{number}|")), (&lasting, "$7|lasting|")]
             {
                 let invocation = Invocation { source: Source::Shared(source), ..invocation("") };
-                assert_eq!(
-                    escape(&to_reply(interpreter.run(&invocation, &mut MockHost::default()))),
-                    expected
-                );
+                let reply =
+                    escape(&to_reply(interpreter.run(&invocation, &mut MockHost::default())));
+                assert_eq!(reply, expected);
             }
         }
     }

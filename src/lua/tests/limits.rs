@@ -11,7 +11,7 @@ fn a_command_takes_all_that_unpack_gives() {
     assert!(eval(script).starts_with(":7999"), "{}", eval(script));
 }
 
-/// Scripts that never end, or that do far more work than `SMALL` allows in a few Lua instructions.
+/// Scripts that never end, or that do far more work than `SMALL_LIMITS` allows in a few Lua instructions.
 pub(super) const RUNAWAY_SCRIPTS: &[&str] = &[
     "while true do end",
     "local function f() return f() end f()",

@@ -181,10 +181,8 @@ fn describe_lists_the_functions_of_a_library() {
 fn a_script_is_checked_without_running() {
     let source = b"#!lua flags=allow-oom\nerror()";
     assert_eq!(crate::check_syntax(source), Ok(()));
-    assert_eq!(
-        crate::flags_of(source),
-        Ok(crate::Flags { allow_oom: true, ..crate::Flags::declared() })
-    );
+    let expected = Ok(crate::Flags { allow_oom: true, ..crate::Flags::declared() });
+    assert_eq!(crate::flags_of(source), expected);
     assert_eq!(crate::flags_of(b"error()"), Ok(crate::Flags::default()));
 }
 

@@ -59,10 +59,8 @@ fn check_reuse(cases: &[Case], limits: Limits) -> String {
 fn earlier_runs_do_not_affect_results() {
     let mut cases = Case::load_recorded();
     cases.extend(DETERMINISM_PROBES.iter().copied().map(Case::script));
-    expect!["32110227a078761bff545ef73463de634eec9c2c"].assert_eq(&check_reuse(
-        &cases,
-        Limits { load_work: 3_000_000, memory: 8 << 20, ..SMALL_LIMITS },
-    ));
+    let limits = Limits { load_work: 3_000_000, memory: 8 << 20, ..SMALL_LIMITS };
+    expect!["32110227a078761bff545ef73463de634eec9c2c"].assert_eq(&check_reuse(&cases, limits));
     let cases: Vec<_> = RUNAWAY_SCRIPTS.iter().copied().map(Case::script).collect();
     expect!["d1ac44f1f1dca311afa467e9294441b859adec47"]
         .assert_eq(&check_reuse(&cases, SMALL_LIMITS));
@@ -143,10 +141,8 @@ fn the_sign_of_nan_is_not_observable() {
 #[test]
 fn random_numbers_follow_the_seed() {
     let draw = |seed| {
-        crate::run(
-            &Invocation { seed, ..invocation("return math.random(1e9)") },
-            &mut MockHost::default(),
-        )
+        let seeded = Invocation { seed, ..invocation("return math.random(1e9)") };
+        crate::run(&seeded, &mut MockHost::default())
     };
     assert_eq!(draw(1), draw(1));
     assert_ne!(draw(1), draw(2));

@@ -144,10 +144,8 @@ fn toggle<'a>(args: Arguments<'a>, setting: &mut Toggle, allows_null: bool) -> R
             b"null" if allows_null => Toggle::Null,
             other => {
                 args.meter.charge_since_v5(2 * other.len())?;
-                return Err(Error::Argument(
-                    0,
-                    format!("invalid option '{}'", String::from_utf8_lossy(other)),
-                ));
+                let message = format!("invalid option '{}'", String::from_utf8_lossy(other));
+                return Err(Error::Argument(0, message));
             }
         },
     };
