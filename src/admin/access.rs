@@ -39,10 +39,8 @@ pub enum UserOperation {
 }
 
 pub(super) async fn handle_users(call: &Context<'_>) -> HttpResponse {
-    json(
-        StatusCode::OK,
-        query(call.inbox, Query::BackupSource).await.map(|it| it.users_and_settings).as_ref(),
-    )
+    let source = query(call.inbox, Query::BackupSource).await;
+    json(StatusCode::OK, source.map(|it| it.users_and_settings).as_ref())
 }
 
 pub(super) async fn edit_users(call: &Context<'_>) -> HttpResponse {
@@ -52,15 +50,10 @@ pub(super) async fn edit_users(call: &Context<'_>) -> HttpResponse {
         }
         Ok(UserOperation::Delete { name }) => Edit::Delete(vec![name.into()]),
         Ok(UserOperation::Configure { settings }) => {
-            if query(call.inbox, Query::BackupSource)
-                .await
-                .is_none_or(|it| it.users_and_settings.settings.is_none())
-            {
-                return reject(
-                    GroupError::Refused,
-                    "settings need version 5 of the cluster",
-                    "finish the upgrade",
-                );
+            let source = query(call.inbox, Query::BackupSource).await;
+            if source.is_none_or(|it| it.users_and_settings.settings.is_none()) {
+                let message = "settings need version 5 of the cluster";
+                return reject(GroupError::Refused, message, "finish the upgrade");
             }
             let mut changes = ClusterSettings::default();
             for (name, value) in &settings {
@@ -108,9 +101,6 @@ pub(super) async fn handle_reload(&Context { inbox, .. }: &Context<'_>) -> HttpR
 }
 
 fn reject(reason: GroupError, message: &str, remedy: &str) -> HttpResponse {
-    result_response::<()>(&Err(GroupRefusal {
-        reason,
-        message: message.to_owned(),
-        remedy: remedy.to_owned(),
-    }))
+    let (message, remedy) = (message.to_owned(), remedy.to_owned());
+    result_response::<()>(&Err(GroupRefusal { reason, message, remedy }))
 }

@@ -14,7 +14,8 @@ use super::call::{Context, UsageUpdater};
 use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, read_body, text};
 use super::pages::HostNames;
 use super::query::{Inbox, Query, query};
-use super::rights::{AuthRequest, Denied, Permission};
+use super::rights::Permission::{BackUp, ChangeCluster, ManageNode};
+use super::rights::{AuthRequest, Denied};
 use super::routes::RequestTarget;
 
 /// The maximum bytes of a request body that are written to the audit log.
@@ -37,20 +38,15 @@ pub(super) async fn handle_request(
         Some(refusal) if !target.is_read_only() => text(StatusCode::FORBIDDEN, refusal),
         _ => {
             let parameter = target.parameter();
-            target
-                .dispatch(&Context { request: &request, parameter, author, inbox, update_usage })
-                .await
+            let context = Context { request: &request, parameter, author, inbox, update_usage };
+            target.dispatch(&context).await
         }
     };
     let Some(permission) = target.permission(body) else { return answer(String::new()).await };
     let route = format!("{method} {path}");
     // User changes contain passwords, so the user table editor logs them itself, with passwords removed.
-    let action = (!method.is_safe()
-        && matches!(
-            permission,
-            Permission::ManageNode | Permission::ChangeCluster | Permission::BackUp
-        ))
-    .then(|| (route.clone(), body.slice(..body.len().min(AUDIT_BODY_MAX))));
+    let is_audited = !method.is_safe() && matches!(permission, ManageNode | ChangeCluster | BackUp);
+    let action = is_audited.then(|| (route.clone(), body.slice(..body.len().min(AUDIT_BODY_MAX))));
     let admission =
         AuthRequest { credentials: credentials_of(request.headers()), client, permission, route };
     let author = match query(inbox, |asker| Query::Authorize(admission, asker)).await {
@@ -93,10 +89,8 @@ pub(super) fn credentials_of(headers: &HeaderMap) -> Option<Credentials> {
         header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
     let mut parts = decoded.splitn(2, |&byte| byte == b':');
-    Some(Credentials::new(
-        parts.next().filter(|name| !name.is_empty()).unwrap_or(DEFAULT_USER),
-        parts.next()?,
-    ))
+    let user = parts.next().filter(|name| !name.is_empty()).unwrap_or(DEFAULT_USER);
+    Some(Credentials::new(user, parts.next()?))
 }
 
 fn denied_response(denied: &Denied) -> HttpResponse {
@@ -140,9 +134,8 @@ mod tests {
     use super::*;
 
     fn parse_auth(header: &[u8]) -> Option<Credentials> {
-        credentials_of(
-            &[(AUTHORIZATION, HeaderValue::from_bytes(header).ok()?)].into_iter().collect(),
-        )
+        let value = HeaderValue::from_bytes(header).ok()?;
+        credentials_of(&[(AUTHORIZATION, value)].into_iter().collect())
     }
 
     #[test]
@@ -150,15 +143,13 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
             let password: Vec<u8> = (0..random.usize(1..20)).map(|_| random.u8(..)).collect();
-            let mut header =
-                format!("bAsIc {}", BASE64_STANDARD.encode([b":", &password[..]].concat()))
-                    .into_bytes();
+            let encoded = BASE64_STANDARD.encode([b":", &password[..]].concat());
+            let mut header = format!("bAsIc {encoded}").into_bytes();
             assert_eq!(parse_auth(&header).unwrap().parts(), (DEFAULT_USER, &password[..]));
             let at = random.usize(5..header.len());
             header[at] ^= random.u8(1..);
-            assert!(
-                parse_auth(&header).is_none_or(|it| it.parts() != (DEFAULT_USER, &password[..]))
-            );
+            let parsed = parse_auth(&header);
+            assert!(parsed.is_none_or(|it| it.parts() != (DEFAULT_USER, &password[..])));
         }
     }
 }

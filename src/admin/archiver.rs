@@ -63,12 +63,7 @@ impl UsersAndSettings {
     pub fn from_users(users: &Users, has_settings: bool) -> Self {
         let settings =
             users.settings().iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Self {
-            users: users
-                .iter()
-                .map(|user| String::from_utf8_lossy(&user.to_line()).into())
-                .collect(),
-            settings: has_settings.then(|| settings.collect()),
-        }
+        let lines = users.iter().map(|user| String::from_utf8_lossy(&user.to_line()).into());
+        Self { users: lines.collect(), settings: has_settings.then(|| settings.collect()) }
     }
 }

@@ -97,19 +97,18 @@ impl BackupWorker {
         // Report skipped deletions as a failure. Otherwise a shard master of release 0.1.3 would wait for them and
         // schedule no more backups.
         let listed = self.catalogue()?.backups;
-        listed.iter().find(|it| chores.delete.contains(&it.location)).map_or(Ok(()), |it| {
-            let location = &it.location;
-            Err(format!(
-                "an older release would delete {location}, which stays: finish the upgrade"
-            )
-            .into())
-        })
+        let Some(kept) = listed.iter().find(|it| chores.delete.contains(&it.location)) else {
+            return Ok(());
+        };
+        let location = &kept.location;
+        let cause =
+            format!("an older release would delete {location}, which stays: finish the upgrade");
+        Err(cause.into())
     }
 
     fn backup_source(&self) -> Result<BackupSource, &'static str> {
-        submit(&self.inbox, Query::BackupSource)
-            .recv_timeout(QUERY_TIMEOUT)
-            .or(Err("core 0 does not answer"))
+        let response = submit(&self.inbox, Query::BackupSource);
+        response.recv_timeout(QUERY_TIMEOUT).or(Err("core 0 does not answer"))
     }
 
     /// Reads or changes the shard master's backup list. Returns `None` if the change had no effect. Retries may send a
@@ -122,12 +121,9 @@ impl BackupWorker {
         let mut cause = "no answer".to_owned();
         for attempt in 0..QUERY_ATTEMPTS {
             let operation = PlacementOperation::Backups { change: change.cloned() };
-            let asked = submit(&self.inbox, |responder| Query::Placement {
-                operation,
-                author: String::new(),
-                responder,
-            });
-            match asked.recv_timeout(QUERY_TIMEOUT) {
+            let query =
+                |responder| Query::Placement { operation, author: String::new(), responder };
+            match submit(&self.inbox, query).recv_timeout(QUERY_TIMEOUT) {
                 Ok(AdminOutcome::Placement(Ok(view))) => return Ok(Some(view)),
                 Ok(AdminOutcome::Placement(Err(it))) if it.reason == GroupError::NoChange => {
                     return Ok(None);

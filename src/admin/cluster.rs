@@ -119,9 +119,6 @@ pub(super) async fn handle_map(call: &Context<'_>) -> HttpResponse {
 
 /// Parses the operation from a POST body. For a GET, returns the default given in `question`.
 fn parse_operation<T>(call: &Context<'_>, parse: BodyParser<T>, question: T) -> Result<T, String> {
-    if call.request.method() == Method::POST {
-        call.parse_body_with("operation", parse)
-    } else {
-        Ok(question)
-    }
+    let is_post = call.request.method() == Method::POST;
+    if is_post { call.parse_body_with("operation", parse) } else { Ok(question) }
 }

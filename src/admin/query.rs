@@ -227,5 +227,5 @@ pub fn submit<T>(
 }
 
 fn downcast_response<T: Any>(answer: ErasedResponse) -> T {
-    *answer.downcast().expect("`post` gives both ends one type")
+    *answer.downcast().expect("`submit` gives both ends one type")
 }

@@ -76,31 +76,23 @@ fn replace_node(node: NodeId, inbox: &Inbox) {
 /// Accepts `node` if it reuses the ID of a removed node. Returns the accepted incarnation, if any.
 fn readmit(node: NodeId, inbox: &Inbox) -> Option<Incarnation> {
     let look_up = |new_incarnation| {
-        query_core(inbox, |asker| Query::NodeIdentity { node, new_incarnation, responder: asker })??
+        query_core(inbox, |responder| Query::NodeIdentity { node, new_incarnation, responder })??
             .ok()
     };
     let (identity, groups) = look_up(None)?;
     let &[incarnation] = &identity.refused[..] else { return None };
     let is_free = |&group: &GroupId| {
         let operation = GroupOperation::Members {};
-        let asked = query_core(inbox, |asker| Query::Membership {
-            group,
-            operation,
-            author: None,
-            reply: asker,
-        });
+        let query = |reply| Query::Membership { group, operation, author: None, reply };
+        let asked = query_core(inbox, query);
         matches!(asked, Some(AdminOutcome::Group(Ok(it))) if can_admit(&it, node, incarnation))
     };
     // Check the groups first: that rules out a node that only lost its disk, without querying the shard master, which
     // logs every query.
     groups.iter().all(is_free).then_some(())?;
     let operation = PlacementOperation::History { last: usize::MAX };
-    let asked = query_core(inbox, |asker| Query::Placement {
-        operation,
-        author: String::new(),
-        responder: asker,
-    })?;
-    let AdminOutcome::Placement(Ok(view)) = asked else { return None };
+    let query = |responder| Query::Placement { operation, author: String::new(), responder };
+    let AdminOutcome::Placement(Ok(view)) = query_core(inbox, query)? else { return None };
     // Recheck the identity, because another node may have accepted an incarnation meanwhile.
     (was_removed(&identity, &view.history) && look_up(None)?.0 == identity).then_some(())?;
     look_up(Some(incarnation)).map(|_| incarnation)
@@ -119,11 +111,8 @@ fn can_admit(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> 
     members.committed && (is_named || !is_member(members, node))
 }
 
-fn query_core<T: 'static>(
-    inbox: &Inbox,
-    question: impl FnOnce(Responder<T>) -> Query,
-) -> Option<T> {
-    submit(inbox, question).recv_timeout(QUERY_TIMEOUT).ok()
+fn query_core<T: 'static>(inbox: &Inbox, query: impl FnOnce(Responder<T>) -> Query) -> Option<T> {
+    submit(inbox, query).recv_timeout(QUERY_TIMEOUT).ok()
 }
 
 #[cfg(test)]
@@ -151,9 +140,8 @@ mod tests {
             generation,
             refused: vec![Incarnation(2)],
         };
-        assert!(
-            was_removed(&known(0, false), &history) && was_removed(&known(15, false), &history)
-        );
+        assert!(was_removed(&known(0, false), &history));
+        assert!(was_removed(&known(15, false), &history));
         assert!(!was_removed(&known(31, false), &history), "its successor has lost its disk");
         assert!(!was_removed(&known(0, true), &history), "it runs");
         assert!(!was_removed(&known(0, false), &history[..1]), "it was never removed");

@@ -142,10 +142,8 @@ pub(super) async fn advance_replacement(
     let is_first = identity.generation == 0 && identity.incarnation == Some(incarnation);
     let (mut groups, mut is_named) = (Vec::new(), false);
     for some in all.chunks(CONCURRENT_QUERIES) {
-        let asked: Vec<_> = some
-            .iter()
-            .map(|&group| query_group(group, GroupOperation::Members {}, inbox))
-            .collect();
+        let ask = |&group| query_group(group, GroupOperation::Members {}, inbox);
+        let asked: Vec<_> = some.iter().map(ask).collect();
         for (&group, answered) in some.iter().zip(asked) {
             let mut members = answered.await;
             if let Ok(members) = &mut members {

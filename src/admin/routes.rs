@@ -107,11 +107,8 @@ impl<'a> RequestTarget<'a> {
     /// POST on the same path, and an unknown path needs `+@admin`.
     pub(super) fn permission(&self, body: &[u8]) -> Option<Permission> {
         let unlisted = Requires(if self.is_read_only() { ManageNode } else { ChangeCluster });
-        match self
-            .route(self.method)
-            .or(self.route("POST"))
-            .map_or(unlisted, |route| route.permission)
-        {
+        let route = self.route(self.method).or(self.route("POST"));
+        match route.map_or(unlisted, |route| route.permission) {
             Public => None,
             Requires(right) => Some(right),
             DependsOnBody(right_of) => Some(right_of(body)),
@@ -134,10 +131,8 @@ impl<'a> RequestTarget<'a> {
                 let hints: Vec<&str> =
                     ROUTES.iter().filter_map(|route| route.example_path).collect();
                 let (last, others) = hints.split_last().expect("there are routes");
-                return text(
-                    StatusCode::NOT_FOUND,
-                    format!("try {} or {last}\n", others.join(", ")),
-                );
+                let hint = format!("try {} or {last}\n", others.join(", "));
+                return text(StatusCode::NOT_FOUND, hint);
             }
         };
         text(StatusCode::METHOD_NOT_ALLOWED, allowed)

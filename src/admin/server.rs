@@ -89,13 +89,8 @@ impl Server {
             }
             poller.run(&arrivals, |stream, visit| Box::pin(serve_connection(stream, visit)));
         })?;
-        Ok(Self {
-            cluster,
-            connections,
-            inbox: Arc::new(inbox),
-            update_usage,
-            is_refusing: Cell::new(false),
-        })
+        let inbox = Arc::new(inbox);
+        Ok(Self { cluster, connections, inbox, update_usage, is_refusing: Cell::new(false) })
     }
 
     /// Takes over a connection, or closes it if there are too many. Unless `accepts_plain`, only probes are answered
@@ -117,16 +112,9 @@ impl Server {
         let Ok(address) = stream.peer_addr() else { return };
         // With Nagle's algorithm, the end of an answer would wait for the client's delayed acknowledgement.
         _ = stream.set_nodelay(true);
-        let (inbox, update_usage) = (self.inbox.clone(), self.update_usage);
-        let visit = ServerContext {
-            cluster: self.cluster,
-            address,
-            tls,
-            accepts_plain,
-            hosts,
-            inbox,
-            update_usage,
-        };
+        let (cluster, inbox, update_usage) = (self.cluster, self.inbox.clone(), self.update_usage);
+        let visit =
+            ServerContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
     }
 }
@@ -177,9 +165,8 @@ async fn wake_periodically() {
 
 async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: ServerContext) {
     let ServerContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage } = &visit;
-    let transport = match with_timeout(HANDSHAKE_TIMEOUT, Transport::open(stream, tls.as_ref()))
-        .await
-    {
+    let opening = with_timeout(HANDSHAKE_TIMEOUT, Transport::open(stream, tls.as_ref()));
+    let transport = match opening.await {
         Some(Ok(transport)) => transport,
         Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
             inbox.post(Query::HandshakeFailed);
@@ -268,16 +255,13 @@ mod tests {
             server.serve(listener.accept().unwrap().0, HostNames::new([].into_iter()), None, true);
             client
         });
-        client
-            .write_all(b"GET /livez HTTP/1.1\r\n\r\nGET /map HTTP/1.1\r\nconnection: close\r\n\r\n")
-            .unwrap();
+        let requests = b"GET /livez HTTP/1.1\r\n\r\nGET /map HTTP/1.1\r\nconnection: close\r\n\r\n";
+        client.write_all(requests).unwrap();
         client.shutdown(Shutdown::Write).unwrap();
         drop(queries.recv_timeout(Duration::from_mins(1)).unwrap());
         let mut answers = String::new();
         client.read_to_string(&mut answers).unwrap();
-        assert!(
-            answers.starts_with("HTTP/1.1 200") && answers.ends_with("a core does not answer"),
-            "{answers}"
-        );
+        assert!(answers.starts_with("HTTP/1.1 200"), "{answers}");
+        assert!(answers.ends_with("a core does not answer"), "{answers}");
     }
 }

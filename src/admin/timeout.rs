@@ -30,9 +30,7 @@ mod tests {
     fn ready_future_completes_and_pending_future_times_out() {
         assert_eq!(block_on(with_timeout(Micros(0), ready(7))), Some(7));
         assert_eq!(block_on(with_timeout(Micros(0), pending::<()>())), None);
-        assert_eq!(
-            block_on(poll_once(with_timeout(Micros::from_secs(3_600), pending::<()>()))),
-            None
-        );
+        let waiting = with_timeout(Micros::from_secs(3_600), pending::<()>());
+        assert_eq!(block_on(poll_once(waiting)), None);
     }
 }

@@ -27,9 +27,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
     pub(super) async fn open(mut stream: S, tls: Option<&NodeTls>) -> io::Result<Self> {
         let mut first = [0];
         let count = stream.read(&mut first).await?;
-        let tunnel = tls.filter(|_| first == [HANDSHAKE_BYTE]).map(NodeTls::accept_client);
-        let mut transport =
-            Self { stream, tls: tunnel, input: VecDeque::new(), output: Vec::new() };
+        let tls = tls.filter(|_| first == [HANDSHAKE_BYTE]).map(NodeTls::accept_client);
+        let mut transport = Self { stream, tls, input: VecDeque::new(), output: Vec::new() };
         transport.push_input(&first[..count])?;
         poll_fn(|context| transport.poll_fill(context)).await?;
         Ok(transport)

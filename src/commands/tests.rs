@@ -28,11 +28,8 @@ fn clients_name_commands_in_any_case_and_calls_in_upper_case() {
     for row in all_commands() {
         let (upper, is_call) = (row.name.to_uppercase(), matches!(row.id, Id::Call(_)));
         for name in [row.name, &upper] {
-            assert_eq!(
-                id(Command::by_full_name(name.as_bytes())) == Some(row.id),
-                !is_call,
-                "{name}"
-            );
+            let found = Command::by_full_name(name.as_bytes());
+            assert_eq!(id(found) == Some(row.id), !is_call, "{name}");
         }
         let words: Vec<_> = upper.split('|').map(str::as_bytes).collect();
         let is_executed = id(Command::from_call(&words)) == Some(row.id);
@@ -51,16 +48,8 @@ fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
         assert_ne!(row.is_read(), row.has(Flags::WRITE), "{row:?}");
         let is_silent = matches!(row.event.resolve(&[&b"LEFT"[..]; 6]), Event::Silent);
         // These commands' handlers record their keyspace events themselves.
-        let is_own = matches!(
-            row.id,
-            Id::XACK
-                | Id::XACKDEL
-                | Id::XAUTOCLAIM
-                | Id::XCLAIM
-                | Id::XDELEX
-                | Id::XNACK
-                | Id::XREADGROUP
-        );
+        let is_own = matches!(row.id, Id::XACK | Id::XACKDEL | Id::XAUTOCLAIM | Id::XCLAIM)
+            || matches!(row.id, Id::XDELEX | Id::XNACK | Id::XREADGROUP);
         assert_eq!(is_silent, is_own || row.is_read() || row.id == Id::PFDEBUG, "{row:?}");
     }
 }
@@ -71,11 +60,8 @@ fn only_key_agrees_with_the_full_key_search() {
         let Some(at) = command.single_key_position() else { continue };
         for count in (1..12).filter(|&count| command.arity_ok(count)) {
             let found = command.keys.iter().flat_map(|keys| keys.find(count, |_| b"1"));
-            assert!(
-                found.eq((at < count).then_some(at)),
-                "{} with {count} arguments",
-                command.name
-            );
+            let expected = (at < count).then_some(at);
+            assert!(found.eq(expected), "{} with {count} arguments", command.name);
         }
     }
     let only_keys =

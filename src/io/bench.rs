@@ -58,34 +58,25 @@ impl LogAppender {
     /// Appends `batches` batches, `in_flight` at a time, and waits until they are durable. Each batch has one entry of
     /// `payload` per group.
     pub fn append(&mut self, groups: u32, payload: &Bytes, batches: u64, in_flight: usize) {
-        let Self {
-            ring,
-            log,
-            disk,
-            waker,
-            last_index: last,
-            pending_segments,
-            queued_writes,
-            events,
-            wanted_segments,
-        } = self;
-        let end = Index(last.0 + batches);
-        while *last < end || log.has_staged() || log.in_flight() > 0 || *pending_segments > 0 {
+        let Self { ring, log, disk, waker, last_index, pending_segments, events, .. } = self;
+        let end = Index(last_index.0 + batches);
+        while *last_index < end || log.has_staged() || log.in_flight() > 0 || *pending_segments > 0
+        {
             while log.in_flight() < in_flight {
-                if !log.has_staged() && *last < end {
-                    *last = last.next();
-                    stage_entries(log, groups, *last, payload);
+                if !log.has_staged() && *last_index < end {
+                    *last_index = last_index.next();
+                    stage_entries(log, groups, *last_index, payload);
                 }
-                if log.seal_batch(queued_writes).is_none() {
+                if log.seal_batch(&mut self.queued_writes).is_none() {
                     break;
                 }
             }
-            for Write { id: write, segment, offset, bytes } in queued_writes.drain(..) {
+            for Write { id: write, segment, offset, bytes } in self.queued_writes.drain(..) {
                 disk.write(LogWrite { write_id: write, segment, offset, bytes });
             }
-            log.segments_to_create(wanted_segments);
-            *pending_segments += wanted_segments.len();
-            wanted_segments.drain(..).for_each(|segment| disk.prepare_segment(segment));
+            log.segments_to_create(&mut self.wanted_segments);
+            *pending_segments += self.wanted_segments.len();
+            self.wanted_segments.drain(..).for_each(|segment| disk.prepare_segment(segment));
             disk.submit(ring);
             ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
             ring.take_completions(events);
@@ -103,7 +94,7 @@ impl LogAppender {
             }
         }
         for group in 0..groups {
-            log.trim(GroupId(group), *last);
+            log.trim(GroupId(group), *last_index);
         }
     }
 }

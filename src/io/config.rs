@@ -73,7 +73,7 @@ pub struct NodeConfig {
     pub idle_poll_time_us: u64,
     /// The kernel interface used for I/O.
     pub io_backend: IoBackend,
-    /// Which features of `check_io_uring` the cores use.
+    /// Which features of `io_uring` the cores use.
     pub reactor_backend: ReactorBackend,
     /// Has no effect; the setting is still accepted.
     pub task_quota_ms: u64,
@@ -97,15 +97,15 @@ pub struct NodeConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IoBackend {
-    /// `check_io_uring` where the machine allows it, and otherwise `epoll`.
+    /// `io_uring` where the machine allows it, and otherwise `epoll`.
     Auto,
-    /// Requires `check_io_uring`; the node fails to start without it.
+    /// Requires `io_uring`; the node fails to start without it.
     IoUring,
-    /// `epoll`, with threads for log I/O. The node makes no `check_io_uring` system calls.
+    /// `epoll`, with threads for log I/O. The node makes no `io_uring` system calls.
     Epoll,
 }
 
-/// Which features of `check_io_uring` the cores use.
+/// Which features of `io_uring` the cores use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReactorBackend {
     /// One ring per core, with every feature that the kernel offers.
@@ -176,10 +176,13 @@ impl RespConfig {
     /// The addresses to which Sentinel sends clients: those of the listeners that forward,
     /// separated by commas.
     pub(super) fn sentinel_addresses(&self) -> Option<String> {
-        join_addresses(
-            self.all_listeners().filter(|(_, forwards)| *forwards).map(|(listener, _)| listener),
-        )
+        let forwarding = self.all_listeners().filter(|(_, forwards)| *forwards);
+        join_addresses(forwarding.map(|(listener, _)| listener))
     }
+}
+
+pub(super) fn node_info(id: u64, client: &str, peer: &str) -> NodeInfo {
+    NodeInfo { id: NodeId(id), client_address: client.into(), peer_address: peer.into() }
 }
 
 fn join_addresses<'a>(listeners: impl Iterator<Item = &'a RespAddress>) -> Option<String> {
@@ -191,11 +194,7 @@ fn join_addresses<'a>(listeners: impl Iterator<Item = &'a RespAddress>) -> Optio
 impl Default for NodeConfig {
     fn default() -> Self {
         let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
-        let node = NodeInfo {
-            id: NodeId(1),
-            client_address: "127.0.0.1:1".to_owned(),
-            peer_address: "127.0.0.1:2".to_owned(),
-        };
+        let node = node_info(1, "127.0.0.1:1", "127.0.0.1:2");
         Self {
             node: node.id,
             cluster: ClusterId(7),
@@ -242,11 +241,8 @@ impl NodeConfig {
     /// Whether a cluster bootstrapped by this node keeps its slots in few groups, because clients of a forwarding
     /// listener may use any keys in one command.
     pub(super) fn consolidates_slots(&self) -> bool {
-        self.auto_placement
-            && self
-                .resp
-                .as_ref()
-                .is_some_and(|resp| resp.all_listeners().any(|(_, forwards)| forwards))
+        let mut listeners = self.resp.iter().flat_map(RespConfig::all_listeners);
+        self.auto_placement && listeners.any(|(_, forwards)| forwards)
     }
 
     /// Returns the number of cores as a `u16`, like a core ID.

@@ -119,16 +119,11 @@ impl SamplerThread {
         let wall_time = self.clock.wall_time(now);
         self.host_stats.idle_time =
             cpus::idle_time(&self.cpuset).unwrap_or(self.host_stats.idle_time);
-        let host_stats = with_process_usage(HostStats {
-            disk_space: volume_space(&self.data_dir),
-            wall_time,
-            ..self.host_stats
-        });
+        let disk_space = volume_space(&self.data_dir);
+        let host_stats = with_process_usage(HostStats { disk_space, wall_time, ..self.host_stats });
         let sample = report.map(|it| Sample::new(it, host_stats));
-        let load = sample
-            .as_ref()
-            .filter(|_| self.reports_load)
-            .and_then(|it| self.monitor.load_since_last(now, it));
+        let reported = sample.as_ref().filter(|_| self.reports_load);
+        let load = reported.and_then(|it| self.monitor.load_since_last(now, it));
         let forecast = load
             .and_then(|load| self.query(MasterRequest::Report { node: self.node, load })?.forecast);
         let is_sampled = sample.is_some();
@@ -142,14 +137,9 @@ impl SamplerThread {
         }
         self.backup_thread.submit(chores);
         let (encoded_digest, plan_status) = (digest.encode(), self.plan_status.clone());
-        let observation = SamplerOutput {
-            digest: Arc::new(digest),
-            host_stats,
-            forecast: forecast.map(|it| *it),
-            plan_status,
-        };
-        self.inbox
-            .post(Query::PublishSample { observation: Arc::new(observation), encoded_digest });
+        let (digest, forecast) = (Arc::new(digest), forecast.map(|it| *it));
+        let observation = Arc::new(SamplerOutput { digest, host_stats, forecast, plan_status });
+        self.inbox.post(Query::PublishSample { observation, encoded_digest });
     }
 
     /// Reports this node's state to the shard master and returns the tasks that it assigns. If the master does not
@@ -157,14 +147,8 @@ impl SamplerThread {
     fn report_state(&mut self, now: Time) -> Option<Tasks> {
         let (NodeState { zone, flags, cores, group_bytes_max, .. }, backup) =
             (self.configured_state.clone(), self.backup_thread.status(now));
-        let state = Box::new(NodeState {
-            zone,
-            flags,
-            cores,
-            group_bytes_max,
-            backup,
-            ..self.monitor.node_state()?
-        });
+        let sampled = self.monitor.node_state()?;
+        let state = Box::new(NodeState { zone, flags, cores, group_bytes_max, backup, ..sampled });
         let mut outlook = *self.query(MasterRequest::State { node: self.node, state })?.outlook?;
         let chores = std::mem::take(&mut outlook.chores);
         self.plan_status = Some(Arc::new(outlook));
@@ -172,9 +156,8 @@ impl SamplerThread {
     }
 
     fn query(&self, request: MasterRequest) -> Option<PlacementView> {
-        match submit(&self.inbox, |asker| Query::Report(request, asker))
-            .recv_timeout(MASTER_TIMEOUT)
-        {
+        let response = submit(&self.inbox, |asker| Query::Report(request, asker));
+        match response.recv_timeout(MASTER_TIMEOUT) {
             Ok(AdminOutcome::Placement(answer)) => answer.ok(),
             _ => None,
         }

@@ -159,10 +159,8 @@ mod tests {
     fn root_causes_refer_to_existing_rules() {
         for it in ROOT_CAUSES {
             for &name in [&[it.cause], it.local_effects, it.global_effects].into_iter().flatten() {
-                assert!(
-                    name == SYMPTOM_RULE || rules::all().any(|rule| rule.name == name),
-                    "{name}"
-                );
+                let exists = rules::all().any(|rule| rule.name == name);
+                assert!(name == SYMPTOM_RULE || exists, "{name}");
             }
         }
     }
@@ -176,10 +174,8 @@ mod tests {
             ("node_down", "n2", "n2 is down"),
             ("disk_full", "n1/c0", "full"),
         ];
-        assert_eq!(
-            summary_lines(&problems),
-            ["critical: full", "warning: n2 is down", "warning: g2 misses n12"]
-        );
+        let expected = ["critical: full", "warning: n2 is down", "warning: g2 misses n12"];
+        assert_eq!(summary_lines(&problems), expected);
     }
 
     #[test]
@@ -193,13 +189,11 @@ mod tests {
             ("node_down", "n4", "n4 is down"),
             ("node_down", "n5", "n5 is down"),
         ];
-        assert_eq!(
-            summary_lines(&problems),
-            [
-                "critical: g0 has no majority without n2,n3 (also g1); also down: n4",
-                "warning: n5 is down"
-            ]
-        );
+        let expected = [
+            "critical: g0 has no majority without n2,n3 (also g1); also down: n4",
+            "warning: n5 is down",
+        ];
+        assert_eq!(summary_lines(&problems), expected);
     }
 
     #[test]
@@ -210,9 +204,7 @@ mod tests {
             ("node_down", "n2", "n2 is down"),
             ("node_down", "n3", "n3 is down"),
         ];
-        assert_eq!(
-            summary_lines(&problems),
-            ["critical: n2 is down (also n3); group g0 has no leader (also g1)"]
-        );
+        let expected = ["critical: n2 is down (also n3); group g0 has no leader (also g1)"];
+        assert_eq!(summary_lines(&problems), expected);
     }
 }

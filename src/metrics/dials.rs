@@ -29,10 +29,8 @@ impl DialTracker {
         node: NodeId,
         up_since: Time,
     ) {
-        let known = self
-            .0
-            .entry(node)
-            .or_insert_with(|| PendingDials { started_at: now, attempts: Vec::new() });
+        let empty = || PendingDials { started_at: now, attempts: Vec::new() };
+        let known = self.0.entry(node).or_insert_with(empty);
         known.attempts.retain(|call| up_since <= call.1 && now < call.1 + ATTEMPT_TTL);
         if known.attempts.is_empty() {
             known.started_at = now;

@@ -234,6 +234,7 @@ impl LeaderReport {
         let (bytes, commands_per_s) =
             usage.find_group(group).map_or((0, 0), GroupSlotUsage::totals);
         let lags = members.replicas.iter().map(|it| (it.node, it.up.then_some(it.lag))).collect();
+        let learners = members.learners.clone();
         Self {
             group,
             leader,
@@ -244,7 +245,7 @@ impl LeaderReport {
             bytes,
             commands_per_s,
             lags,
-            learners: members.learners.clone(),
+            learners,
         }
     }
 }

@@ -49,11 +49,10 @@ impl Scrape {
             MetricSource::LeaderSum(value) => {
                 single(report.led_groups().map(|(_, it)| value(it)).sum::<u64>().into())
             }
-            MetricSource::Core(value) => report
-                .cores
-                .iter()
-                .map(|it| (vec![it.status.core.0.to_string()], value(it)))
-                .collect(),
+            MetricSource::Core(value) => {
+                let cores = report.cores.iter();
+                cores.map(|it| (vec![it.status.core.0.to_string()], value(it))).collect()
+            }
             MetricSource::Peer(value) => {
                 // Export only monitored peers: all node pairs would be too many series, and most are not measured.
                 let watched = report.peers.iter().filter(|peer| peer.watched);

@@ -122,26 +122,15 @@ impl Monitor {
         let [last_interval, last_minute] = [last.as_ref().unwrap_or(&oldest), &oldest]
             .map(|(at, from)| SampleSpan { from, to: sample, length: now.since(*at) });
         if last.is_none() {
-            self.log_event(
-                now,
-                Severity::Notice,
-                format!("started, version {}", sample.report.version),
-            );
+            let text = format!("started, version {}", sample.report.version);
+            self.log_event(now, Severity::Notice, text);
         }
         self.record_changes(now, &last_interval);
         push_bounded(&mut self.history, (now.0 / 1_000, rates_of(&last_interval)), HISTORY_MAX);
-        self.digest = Digest::from_span(
-            &last_interval,
-            &self.redis_listeners,
-            self.command_rates.update(&cores, last_interval.length),
-        );
-        let facts = RuleInput {
-            node: self.node,
-            report: &sample.report,
-            wall_time,
-            last_interval,
-            last_minute,
-        };
+        let usage = self.command_rates.update(&cores, last_interval.length);
+        self.digest = Digest::from_span(&last_interval, &self.redis_listeners, usage);
+        let report = &sample.report;
+        let facts = RuleInput { node: self.node, report, wall_time, last_interval, last_minute };
         for rule in rules::all() {
             self.record(now, rule, rule.apply(&facts));
         }
@@ -150,28 +139,21 @@ impl Monitor {
     fn record_changes(&mut self, now: Time, step: &SampleSpan<'_>) {
         let (before, after) = (&step.from.report, &step.to.report);
         if after.epoch != before.epoch {
-            self.log_event(
-                now,
-                Severity::Notice,
-                format!("adopted epoch {} of the shard map", after.epoch),
-            );
+            let text = format!("adopted epoch {} of the shard map", after.epoch);
+            self.log_event(now, Severity::Notice, text);
         }
         if after.stalls > before.stalls {
             self.log_event(now, Severity::Warning, "a core stalled for over a second".to_owned());
         }
         let led = after.led_groups().map(|(members, _)| members).filter(|it| {
-            before
-                .replica(it.group)
-                .is_none_or(|old| (old.term, old.leader) != (it.term, Some(it.leader)))
+            let old = before.replica(it.group);
+            old.is_none_or(|old| (old.term, old.leader) != (it.term, Some(it.leader)))
         });
         let mut groups: Vec<_> = led.map(|members| members.group).collect();
         groups.cold_sort();
         if !groups.is_empty() {
-            self.log_event(
-                now,
-                Severity::Notice,
-                format!("became leader of {}", rules::short_list(&groups)),
-            );
+            let text = format!("became leader of {}", rules::short_list(&groups));
+            self.log_event(now, Severity::Notice, text);
         }
     }
 
@@ -182,11 +164,8 @@ impl Monitor {
         for Finding { subject, message, .. } in findings {
             let (first_seen, samples) =
                 before.remove(&subject).map_or((now, 0), |it| (it.first_seen, it.sample_count));
-            after.entry(subject).or_insert(ActiveFinding {
-                message,
-                first_seen,
-                sample_count: samples + 1,
-            });
+            let finding = ActiveFinding { message, first_seen, sample_count: samples + 1 };
+            after.entry(subject).or_insert(finding);
         }
         let needed = samples_needed(rule);
         if let Some(text) = summarize(after.values().filter(|it| it.sample_count == needed)) {

@@ -125,11 +125,8 @@ impl ClusterHealth {
             groups: self.group_rows(&parts),
             keys: KeysReport::new(&self.map, self.own_digest.forecast, self.plan_status.as_deref()),
             supervision: self.plan_status.as_ref().map(|it| {
-                SupervisionReport::new(
-                    it,
-                    &it.policy.zone_exposures(&self.map, &down),
-                    self.wall_time,
-                )
+                let exposures = it.policy.zone_exposures(&self.map, &down);
+                SupervisionReport::new(it, &exposures, self.wall_time)
             }),
             slots: self.map.ranges(),
             in_transit: migrating_slots(&parts),
@@ -144,10 +141,9 @@ impl ClusterHealth {
         let parts = self.decode_summaries();
         let rows = self.group_rows(&parts);
         let led = |node| {
-            rows.iter()
-                .filter(|row| row.led.as_ref().is_some_and(|it| it.leader == node))
-                .map(|row| row.group)
-                .collect()
+            let own =
+                rows.iter().filter(|row| row.led.as_ref().is_some_and(|it| it.leader == node));
+            own.map(|row| row.group).collect()
         };
         Usage::merged(
             parts.iter().filter_map(|(&node, part)| Some((&part.live_digest()?.usage, led(node)))),
@@ -158,10 +154,8 @@ impl ClusterHealth {
         let peers = self.peers.iter().map(|(peer, bytes)| {
             let digest = bytes.as_ref().and_then(|it| serde_json::from_slice::<Digest>(it).ok());
             let ahead_ms = peer.clock.map_or(0, |clock| clock.ahead_us / 1_000);
-            (
-                peer.node,
-                Summary { is_up: peer.up, digest: digest.map(|it| it.shift_times(-ahead_ms)) },
-            )
+            let digest = digest.map(|it| it.shift_times(-ahead_ms));
+            (peer.node, Summary { is_up: peer.up, digest })
         });
         let own = Summary { is_up: true, digest: Some(Digest::clone(&self.own_digest)) };
         peers.chain([(self.node, own)]).collect()
@@ -205,11 +199,8 @@ impl ClusterHealth {
 
     fn unserved_slots(&self, parts: &Summaries, down_nodes: &[NodeId]) -> Option<UnservedSlots> {
         let outdated = parts.values().filter(|it| !it.is_up).filter_map(|it| it.digest.as_ref());
-        let reports = HealthReports {
-            down_nodes,
-            digests: live_digests(parts).collect(),
-            stale_digests: outdated.collect(),
-        };
+        let (digests, stale_digests) = (live_digests(parts).collect(), outdated.collect());
+        let reports = HealthReports { down_nodes, digests, stale_digests };
         UnservedSlots::find(&self.map, &reports)
     }
 
@@ -298,12 +289,8 @@ fn merge_rate_history(parts: &Summaries, now_ms: u64) -> Vec<(u64, Option<Rates>
 
 /// Merges the nodes' events with the shard master's automatic actions, which get node ID 0.
 fn merge_events(parts: &Summaries, outlook: Option<&PlanStatus>) -> Vec<Event> {
-    let step = |(at_ms, why): &(u64, String)| Event {
-        at_ms: *at_ms,
-        text: why.clone(),
-        ..Event::default()
-    };
-    let steps: Vec<_> = outlook.into_iter().flat_map(|it| &it.steps).map(step).collect();
+    let step = |(at_ms, text)| Event { at_ms, text, ..Event::default() };
+    let steps: Vec<_> = outlook.into_iter().flat_map(|it| &it.steps).cloned().map(step).collect();
     let digests = parts.values().filter_map(|part| part.digest.as_ref());
     let mut events: Vec<_> = digests.flat_map(|digest| &digest.events).collect();
     events.cold_sort_by_key(|event| event.at_ms);

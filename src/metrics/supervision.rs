@@ -46,12 +46,9 @@ impl SupervisionReport {
 }
 
 fn policy_text(policy: &Policy) -> String {
+    let unit = if policy.replicas == 1 { "replica" } else { "replicas" };
     let mut parts = vec![
-        format!(
-            "{} {}",
-            policy.replicas,
-            if policy.replicas == 1 { "replica" } else { "replicas" }
-        ),
+        format!("{} {unit}", policy.replicas),
         match policy.replace_after_s {
             0 => "nodes are never replaced".to_owned(),
             seconds => format!("nodes are replaced after {}", format_duration(seconds.into())),
@@ -121,6 +118,7 @@ pub(crate) fn node_state(report: &NodeReport, digest: &Digest) -> NodeState {
     let is_partial = |it: &&GroupStatus| {
         it.catching_up > 0 || it.doubt.is_some() || it.epoch == 0 && it.group != META
     };
+    let deviations = report.led_groups().filter_map(|(members, _)| member_drift(report, members));
     NodeState {
         partial: replicas().filter(is_partial).map(|it| it.group).collect(),
         program: report.version.to_owned(),
@@ -135,10 +133,7 @@ pub(crate) fn node_state(report: &NodeReport, digest: &Digest) -> NodeState {
         refused: refused.filter(is_alone).collect(),
         groups: report.led_groups().filter_map(group).collect(),
         reads: digest.usage.followed.iter().map(|it| (it.group, it.slot_ranges())).collect(),
-        deviations: report
-            .led_groups()
-            .filter_map(|(members, _)| member_drift(report, members))
-            .collect(),
+        deviations: deviations.collect(),
         ..NodeState::default()
     }
 }

@@ -198,13 +198,8 @@ fn sum_slot_usage(slots: &[(u16, u64, u64)]) -> (u64, u64) {
 }
 
 impl TopKey {
-    fn from_usage(KeyUsage { slot, database, key, amount }: &KeyUsage) -> Self {
-        Self {
-            key: key.escape_ascii().to_string(),
-            slot: slot.number(),
-            database: *database,
-            amount: *amount,
-        }
+    fn from_usage(&KeyUsage { slot, database, ref key, amount }: &KeyUsage) -> Self {
+        Self { key: key.escape_ascii().to_string(), slot: slot.number(), database, amount }
     }
 }
 

@@ -113,11 +113,8 @@ impl Collection {
     /// Returns the elements with their expiry times; for a stream, only its entries.
     pub(crate) fn output_elements(&self) -> impl Iterator<Item = Element<'_>> {
         let all = self.elements().zip(self.deadlines());
-        all.skip(usize::from(self.kind == Type::Stream)).map(|([name, value], deadline)| Element {
-            name,
-            value,
-            deadline,
-        })
+        let written = all.skip(usize::from(self.kind == Type::Stream));
+        written.map(|([name, value], deadline)| Element { name, value, deadline })
     }
 
     pub(crate) fn summary(&self) -> CollectionSummary {

@@ -237,11 +237,8 @@ fn assign_owners(group: &mut ConsumerGroup, owned: &[Vec<StreamId>]) -> Option<(
     for (owner, ids) in lists.chain([(None, &group.unowned_pending)]) {
         for id in ids {
             meter::charge(PENDING_ENTRY_COST);
-            let at = group
-                .pending
-                .binary_search_by_key(id, |it| it.id)
-                .ok()
-                .filter(|&at| !is_listed[at])?;
+            let found = group.pending.binary_search_by_key(id, |it| it.id);
+            let at = found.ok().filter(|&at| !is_listed[at])?;
             (is_listed[at], group.pending[at].owner) = (true, owner);
         }
     }

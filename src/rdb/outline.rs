@@ -40,14 +40,8 @@ impl Element<'_> {
 impl CollectionSummary {
     /// Creates the summary of an empty collection.
     pub const fn new(kind: Type) -> Self {
-        Self {
-            kind,
-            len: 0,
-            min_expiry: None,
-            listpack_count: 0,
-            first_id: StreamId::ZERO,
-            last_id: StreamId::ZERO,
-        }
+        let (first_id, last_id) = (StreamId::ZERO, StreamId::ZERO);
+        Self { kind, len: 0, min_expiry: None, listpack_count: 0, first_id, last_id }
     }
 
     /// Records the next chunk of elements. For a stream, the chunks must contain only entries.

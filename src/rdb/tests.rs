@@ -24,6 +24,10 @@ fn key_item(name: &str, value: Value, expiry_ms: Option<i64>) -> Item {
     Item::Key(Record { database: 0, key: Some(name.into()), value, expiry_ms })
 }
 
+fn string_item(name: &str, value: &str, expiry_ms: Option<i64>) -> Item {
+    key_item(name, Value::String(value.into()), expiry_ms)
+}
+
 fn ignored(name: &str, kind: &str) -> Item {
     key_item(name, Value::Unsupported(TypeName(kind.into())), None)
 }
@@ -84,14 +88,13 @@ fn rdb_file(body: &[u8]) -> Vec<u8> {
 
 #[test]
 fn real_snapshots_yield_values_and_report_unsupported_types() {
-    let string = |name, value: &str, expiry| key_item(name, Value::String(value.into()), expiry);
     let mut expected = vec![
-        string("string:plain", "hello", None),
-        string("string:8", "-7", None),
-        string("string:16", "3000", None),
-        string("string:32", "-70000", None),
-        string("string:lzf", &"abc".repeat(100), None),
-        string("string:expires", "soon", Some(4_102_444_800_123)),
+        string_item("string:plain", "hello", None),
+        string_item("string:8", "-7", None),
+        string_item("string:16", "3000", None),
+        string_item("string:32", "-70000", None),
+        string_item("string:lzf", &"abc".repeat(100), None),
+        string_item("string:expires", "soon", Some(4_102_444_800_123)),
     ];
     let long = "x".repeat(100);
     expected.extend([
@@ -109,15 +112,13 @@ fn real_snapshots_yield_values_and_report_unsupported_types() {
         [(0, 3, false), (1, 3, false), (1, 0, true), (1, 3, true), (1, 3, true), (1, 3, true)];
     for (fixture, (libraries, database, fields_expire)) in FIXTURES.iter().zip(traits) {
         let mut expected = expected.clone();
-        expected.extend([("hash:small-expiring", "1"), ("hash:large-expiring", &long)].map(
-            |(name, a)| {
-                if fields_expire {
-                    key_item(name, Value::Collection(expiring_hash(a)), None)
-                } else {
-                    collection_item(name, Type::Hash, &format!("a={a} b=2"))
-                }
-            },
-        ));
+        for (name, a) in [("hash:small-expiring", "1"), ("hash:large-expiring", &long)] {
+            expected.push(if fields_expire {
+                key_item(name, Value::Collection(expiring_hash(a)), None)
+            } else {
+                collection_item(name, Type::Hash, &format!("a={a} b=2"))
+            });
+        }
         let mut found: Vec<_> = items(fixture).unwrap().into_iter().map(sorted_by_name).collect();
         assert!(expected.iter().all(|item| found.contains(item)), "{found:?}");
         found.retain(|item| !expected.contains(item));
@@ -151,10 +152,8 @@ fn consumer_groups_round_trip_unless_inconsistent() {
         assert_eq!((&file[..9], &find_stream(&file)), (&b"REDIS0011"[..], &stream));
         group.pending.push(entry);
         stream.set_stream_state(state);
-        assert!(matches!(
-            payload::read_value(&payload::dump_collection(&stream)),
-            Err(Error::Invalid(_))
-        ));
+        let dumped = payload::dump_collection(&stream);
+        assert!(matches!(payload::read_value(&dumped), Err(Error::Invalid(_))));
     }
 }
 
@@ -162,26 +161,24 @@ fn consumer_groups_round_trip_unless_inconsistent() {
 fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
     const MODULE_VALUE: &[u8] =
         b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x02\x01\x05\x03four\x04eight...\x05\x01s\0";
+    let hash = || collection_item("k", Type::Hash, "f=v");
     let cases: [(&[u8], Item); 10] = [
         (b"\x01\x01k\x02\x01a\xc0\x01", collection_item("k", Type::List, "=a =1")),
         (
             b"\x03\x01k\x02\x01a\x031.5\x01b\xfe",
             collection_item("k", Type::SortedSet, "a=1.5 b=inf"),
         ),
-        (b"\x09\x01k\x08\x01\x01f\x01\x01v.\xff", collection_item("k", Type::Hash, "f=v")),
+        (b"\x09\x01k\x08\x01\x01f\x01\x01v.\xff", hash()),
         (
             b"\x0a\x01k\x14\x14\0\0\0\x0f\0\0\0\x02\0\0\xf0\xfe\xff\xff\x05\x40\x01x\xff",
             collection_item("k", Type::List, "=-2 =x"),
         ),
-        (b"\x16\x01k\x01\0\x01f\x01v", collection_item("k", Type::Hash, "f=v")),
-        (
-            b"\x17\x01k\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\0\x01\xff",
-            collection_item("k", Type::Hash, "f=v"),
-        ),
+        (b"\x16\x01k\x01\0\x01f\x01v", hash()),
+        (b"\x17\x01k\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\0\x01\xff", hash()),
         (&[b"\x07\x01k", MODULE_VALUE].concat(), ignored("k", "ReJSON-RL")),
         (&[b"\xf7", MODULE_VALUE].concat(), Item::ModuleData(TypeName("ReJSON-RL".into()))),
         (b"\xf6\x01n\x03LUA\x01\x01d\x01c", Item::SkippedLibrary(b"n".into())),
-        (b"\xfd\x02\0\0\0\0\x01k\0", key_item("k", Value::String(Vec::new()), Some(2_000))),
+        (b"\xfd\x02\0\0\0\0\x01k\0", string_item("k", "", Some(2_000))),
     ];
     for (body, item) in cases {
         assert_eq!(items(&rdb_file(body)).unwrap(), [item]);
@@ -204,16 +201,10 @@ fn redis_8_types_are_read_or_reported_as_unsupported() {
     let (mut grouped, id) = (stream.clone(), StreamId::new(1, 1));
     let pending = vec![PendingEntry { id, owner: None, delivered_ms: 0, deliveries: 1 }];
     let (name, entries_read, consumers) = ("g".into(), Some(1), Vec::new());
-    let groups = vec![ConsumerGroup {
-        name,
-        last_id: id,
-        entries_read,
-        consumers,
-        pending,
-        unowned_pending: vec![id],
-    }];
-    grouped.set_stream_state(StreamState { groups, ..StreamState::default() });
-    let stream = key_item("k", Value::Collection(stream), None);
+    let (last_id, unowned_pending) = (id, vec![id]);
+    let group = ConsumerGroup { name, last_id, entries_read, consumers, pending, unowned_pending };
+    grouped.set_stream_state(StreamState { groups: vec![group], ..StreamState::default() });
+    let [stream, grouped] = [stream, grouped].map(|it| key_item("k", Value::Collection(it), None));
     let released =
         [b"\x01\x01g\x01\x01\x01\x01", ENTRY_ID, &[0; 8], b"\x01\0\x01", ENTRY_ID].concat();
     let cases: [(&[&[u8]], Item); 5] = [
@@ -222,10 +213,7 @@ fn redis_8_types_are_read_or_reported_as_unsupported() {
             &[b"\x1a\x01k", BODY, b"\0\x40\x64\x40\x64\x01\x04prod\x01\x04iid1\x01\x01\x01\0"],
             stream,
         ),
-        (
-            &[b"\x1b\x01k", BODY, &released, NO_PRODUCER],
-            key_item("k", Value::Collection(grouped), None),
-        ),
+        (&[b"\x1b\x01k", BODY, &released, NO_PRODUCER], grouped),
         (&[b"\x1c\x01k\x03\x01\0\0\x03\x01x\x01\x01eight...\x03\0\x04long"], ignored("k", "array")),
         // This payload is handwritten, because only Redis modules attach metadata to keys.
         (&[b"\xf3\x01name\x02\x05\0\0\x01k\x01v"], ignored("k", "key with a module's metadata")),
@@ -233,7 +221,7 @@ fn redis_8_types_are_read_or_reported_as_unsupported() {
     for (parts, item) in cases {
         let file =
             [b"REDIS0014", &rdb_file(&[&parts.concat()[..], b"\0\x01n\0"].concat())[9..]].concat();
-        assert_eq!(items(&file).unwrap(), [item, key_item("n", Value::String(Vec::new()), None)]);
+        assert_eq!(items(&file).unwrap(), [item, string_item("n", "", None)]);
     }
 }
 
@@ -273,10 +261,7 @@ fn restore_before_cluster_version_4_does_not_check_backlens() {
 fn a_newer_version_is_read_up_to_the_first_unknown_type() {
     for header in [b"REDIS0015", b"VALKEY081"] {
         let file = |body| [header, &rdb_file(body)[9..]].concat();
-        assert_eq!(
-            items(&file(b"\0\x01k\0")).unwrap(),
-            [key_item("k", Value::String(Vec::new()), None)]
-        );
+        assert_eq!(items(&file(b"\0\x01k\0")).unwrap(), [string_item("k", "", None)]);
         assert!(matches!(items(&file(b"\0\x01k\0\xf2\x81")), Err(Error::UnknownType(242))));
     }
 }
@@ -318,10 +303,8 @@ fn values_round_trip_at_every_encoding_boundary() {
 #[test]
 fn stream_encoding_is_paced_by_its_expanded_size() {
     let mut stream = Collection::new(Type::Stream);
-    let (id, fields) = (
-        |ms| StreamId::new(ms, 0).to_bytes(),
-        sunstar_base::call::call_of([&"n".repeat(800), "v"]),
-    );
+    let id = |ms| StreamId::new(ms, 0).to_bytes();
+    let fields = sunstar_base::call::call_of([&"n".repeat(800), "v"]);
     stream.push(&id(0), &id(100));
     (1..=100).for_each(|ms| stream.push(&id(ms), &fields));
     sunstar_meter::begin_call(u64::MAX);

@@ -112,7 +112,7 @@ impl BaselineRing {
             counts: RingCounters::default(),
         };
         let address = this.buffer_pool.as_mut_ptr() as u64;
-        // SAFETY: the page is aligned, holds `BUFFERS` entries, never moves and is dropped after the ring.
+        // SAFETY: the page is aligned, holds `BUFFER_COUNT` entries, never moves and is dropped after the ring.
         unsafe { this.ring.submitter().register_buf_ring_with_flags(address, BUFFER_COUNT, 0, 0)? };
         (0..BUFFER_COUNT).for_each(|buffer| this.provide_buffer(buffer));
         Ok(this)
@@ -154,7 +154,7 @@ impl BaselineRing {
             let number = usize::try_from(completion.user_data() / OP_KINDS).expect("was a usize");
             match completion.user_data() % OP_KINDS {
                 OP_RECEIVE => {
-                    open &= self.on_receive(number, &completion, &mut mailboxes[number].inbox)
+                    open &= self.on_receive(number, &completion, &mut mailboxes[number].inbox);
                 }
                 OP_SEND => open &= self.complete_send(number, completion.result()),
                 _ => self.complete_write(number, completion.result())?,

@@ -8,6 +8,17 @@ use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
 use super::error::{DataDirError, io_error};
 
+/// Reads the file at `path` with `read`. Returns `None` if the file does not exist.
+pub(super) fn read_if_exists<'a, T>(
+    path: &'a Path,
+    read: fn(&'a Path) -> io::Result<T>,
+) -> Result<Option<T>, DataDirError> {
+    match read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some).map_err(io_error("read", path)),
+    }
+}
+
 /// Creates the directory `path` and its missing parents, each durably.
 pub(crate) fn create_directory(path: &Path) -> Result<(), DataDirError> {
     if path.is_dir() {

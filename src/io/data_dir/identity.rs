@@ -5,14 +5,14 @@
 //! whole. Once a core directory holds a segment, a missing superblock means a lost node, not a blank one.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use sunstar_base::{ClusterId, Incarnation};
 use sunstar_wal::{BLOCK, Superblock};
 
 use super::error::{DataDirError, io_error};
-use super::files::{create_directory, replace_file, sync_directory};
+use super::files::{create_directory, read_if_exists, replace_file, sync_directory};
 use super::layout::{Layout, holds_log};
 use super::rival::check_no_rival;
 use crate::config::NodeConfig;
@@ -172,12 +172,8 @@ impl DataDir {
 
 fn lock(data_dir: &Path) -> Result<File, DataDirError> {
     let path = data_dir.join(LOCK_FILE);
-    let file = OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(&path)
-        .map_err(io_error("open", &path))?;
+    let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
+    let file = file.map_err(io_error("open", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(DataDirError::Locked { path: data_dir.into() }),
@@ -188,18 +184,13 @@ fn lock(data_dir: &Path) -> Result<File, DataDirError> {
 /// The superblock, verified to be this node's; `None` if the directory is blank.
 fn read_superblock(config: &NodeConfig) -> Result<Option<Superblock>, DataDirError> {
     let path = config.data_dir.join(SUPERBLOCK_FILE);
-    let mut bytes = Vec::new();
-    match File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return if holds_log(&config.data_dir)? {
-                Err(DataDirError::SuperblockMissing { path: config.data_dir.clone() })
-            } else {
-                Ok(None)
-            };
-        }
-        Err(error) => return Err(io_error("read", &path)(error)),
-        Ok(_) => {}
-    }
+    let Some(mut bytes) = read_if_exists(&path, fs::read)? else {
+        return if holds_log(&config.data_dir)? {
+            Err(DataDirError::SuperblockMissing { path: config.data_dir.clone() })
+        } else {
+            Ok(None)
+        };
+    };
     bytes.resize(2 * BLOCK, 0);
     let (superblock, _) = Superblock::decode([&bytes[..BLOCK], &bytes[BLOCK..]])
         .map_err(|source| DataDirError::Superblock { path: config.data_dir.clone(), source })?;

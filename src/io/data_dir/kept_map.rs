@@ -1,7 +1,6 @@
 //! The newest shard map, kept in `<data>/map` (`schema/map-file.md`).
 
 use std::fs;
-use std::io;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -11,8 +10,8 @@ use sunstar_reactor::MapWrite;
 use sunstar_reactor::map_bytes::{decode_map, encode_map};
 use sunstar_wal::MapFile;
 
-use super::error::{DataDirError, StoredMapError, io_error};
-use super::files::replace_file;
+use super::error::{DataDirError, StoredMapError};
+use super::files::{read_if_exists, replace_file};
 
 const FILE_NAME: &str = "map";
 
@@ -63,10 +62,7 @@ impl StoredMap {
     /// If the file cannot be read or is corrupt.
     pub fn read(data_dir: &Path) -> Result<Option<Self>, DataDirError> {
         let path = data_dir.join(FILE_NAME);
-        let bytes = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(io_error("read", &path))?,
-        };
+        let Some(bytes) = read_if_exists(&path, fs::read)? else { return Ok(None) };
         Self::decode(&bytes).map(Some).map_err(|source| DataDirError::BadMap { path, source })
     }
 
@@ -120,15 +116,12 @@ pub(crate) fn write_map(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sunstar_base::NodeId;
-    use sunstar_placement::NodeInfo;
+    use crate::config::node_info;
 
     const OWN_CLUSTER: ClusterId = ClusterId(7);
 
     fn test_map(epoch: u64) -> ShardMap {
-        let (client_address, peer_address) = ("a:1".to_owned(), "a:2".to_owned());
-        let node = NodeInfo { id: NodeId(1), client_address, peer_address };
-        let mut map = ShardMap::initial(vec![node], 2).expect("one node");
+        let mut map = ShardMap::initial(vec![node_info(1, "a:1", "a:2")], 2).expect("one node");
         map.epoch = epoch;
         map
     }
@@ -139,9 +132,8 @@ mod tests {
         let found = || load_map(directory.path(), OWN_CLUSTER).expect("whole");
         assert_eq!((found(), newer_map(None, &test_map(1))), (None, test_map(1)));
         for epoch in [4, 9] {
-            StoredMap { cluster: OWN_CLUSTER, map: test_map(epoch) }
-                .write(directory.path())
-                .expect("room");
+            let stored = StoredMap { cluster: OWN_CLUSTER, map: test_map(epoch) };
+            stored.write(directory.path()).expect("room");
             assert_eq!(found(), Some(test_map(epoch)));
         }
         assert_eq!(newer_map(found(), &test_map(8)), test_map(9));
@@ -151,9 +143,8 @@ mod tests {
     #[test]
     fn corrupt_or_foreign_map_is_rejected_with_a_remedy() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        StoredMap { cluster: ClusterId(8), map: test_map(2) }
-            .write(directory.path())
-            .expect("room");
+        let stored = StoredMap { cluster: ClusterId(8), map: test_map(2) };
+        stored.write(directory.path()).expect("room");
         let refused = || load_map(directory.path(), OWN_CLUSTER).expect_err("not ours").to_string();
         assert!(refused().contains("0000000000000008"), "{}", refused());
         for bytes in [&b""[..], b"SUNSTMAP", &[7; 4096]] {

@@ -8,7 +8,7 @@ use std::{fs, io};
 use sunstar_reactor::CommandId;
 
 use super::error::{DataDirError, io_error};
-use super::files::replace_file;
+use super::files::{read_if_exists, replace_file};
 
 const FILE_NAME: &str = "skipped";
 
@@ -18,10 +18,7 @@ pub(crate) fn merge_stored_skips(
     given: &[CommandId],
 ) -> Result<Vec<CommandId>, DataDirError> {
     let path = data_dir.join(FILE_NAME);
-    let text = match fs::read_to_string(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        read => read.map_err(io_error("read", &path))?,
-    };
+    let text = read_if_exists(&path, fs::read_to_string)?.unwrap_or_default();
     let kept: Result<Vec<CommandId>, _> = text.lines().map(str::parse).collect();
     let mut all = kept.map_err(io::Error::other).map_err(io_error("make sense of", &path))?;
     let kept_count = all.len();

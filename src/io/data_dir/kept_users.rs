@@ -1,23 +1,20 @@
 //! `<data>/users`: the newest table of users, in the same envelope as the map (`schema/users.md`).
 
+use std::fs;
 use std::path::Path;
-use std::{fs, io};
 
 use sunstar_acl::Users;
 use sunstar_base::{ClusterId, UserTable};
 use sunstar_wal::MapFile;
 
-use super::error::{DataDirError, io_error};
-use super::files::replace_file;
+use super::error::DataDirError;
+use super::files::{read_if_exists, replace_file};
 
 const FILE_NAME: &str = "users";
 
 pub(crate) fn read_users(data_dir: &Path, cluster: ClusterId) -> Result<UserTable, DataDirError> {
     let path = data_dir.join(FILE_NAME);
-    let bytes = match fs::read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(UserTable::default()),
-        read => read.map_err(io_error("read", &path))?,
-    };
+    let Some(bytes) = read_if_exists(&path, fs::read)? else { return Ok(UserTable::default()) };
     let cause = match MapFile::decode(&bytes) {
         Err(error) => error.to_string(),
         Ok(file) if file.cluster != cluster => "they belong to another cluster".to_owned(),

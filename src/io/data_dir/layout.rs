@@ -91,11 +91,8 @@ impl Layout {
         let ours = self.root();
         let is_other = |path: &PathBuf| {
             // Keep `.old` directories of the active layout: the operator renamed those, not the server.
-            let first_name = if dir_kind(path) == Some(DirKind::Obsolete) {
-                path.with_extension("")
-            } else {
-                path.clone()
-            };
+            let is_obsolete = dir_kind(path) == Some(DirKind::Obsolete);
+            let first_name = if is_obsolete { path.with_extension("") } else { path.clone() };
             match dir_kind(&first_name) {
                 Some(DirKind::Core) => self.number > 0,
                 Some(DirKind::Layout) => first_name != ours,
@@ -156,18 +153,11 @@ fn dir_kind(path: &Path) -> Option<DirKind> {
 }
 
 fn list_subdirs(path: &Path) -> Result<Vec<PathBuf>, DataDirError> {
-    let list = || -> io::Result<Vec<PathBuf>> {
-        let mut paths = Vec::new();
-        for entry in fs::read_dir(path)? {
-            let entry = entry?;
-            if entry.path().is_dir() {
-                paths.push(entry.path());
-            }
-        }
-        paths.cold_sort();
-        Ok(paths)
-    };
-    list().map_err(io_error("list", path))
+    let list = || -> io::Result<Vec<_>> { fs::read_dir(path)?.map(|it| Ok(it?.path())).collect() };
+    let mut paths = list().map_err(io_error("list", path))?;
+    paths.retain(|path| path.is_dir());
+    paths.cold_sort();
+    Ok(paths)
 }
 
 const CORE_PREFIX: &str = "core-";
@@ -225,11 +215,8 @@ mod tests {
             (&["core-0", "layout-1/core-1/1-1.snap"], true),
             (&["core-0.old/segment-0.log"], false),
         ] {
-            assert_eq!(
-                holds_log(create_dirs(paths).path()).expect("listed"),
-                expected,
-                "{paths:?}"
-            );
+            let directory = create_dirs(paths);
+            assert_eq!(holds_log(directory.path()).expect("listed"), expected, "{paths:?}");
         }
     }
 }

@@ -32,12 +32,9 @@ pub(crate) fn create_segment(
 fn write_zeroes(path: &Path, length: u64) -> io::Result<()> {
     let file = File::create(path)?;
     let zeroes = vec![0; ZERO_CHUNK_BYTES];
-    let mut offset = 0;
-    while offset < length {
+    for offset in (0..length).step_by(ZERO_CHUNK_BYTES) {
         let rest = usize::try_from(length - offset).unwrap_or(usize::MAX);
-        let bytes = &zeroes[..ZERO_CHUNK_BYTES.min(rest)];
-        file.write_all_at(bytes, offset)?;
-        offset += bytes.len() as u64;
+        file.write_all_at(&zeroes[..ZERO_CHUNK_BYTES.min(rest)], offset)?;
     }
     file.sync_all()
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use sunstar_peering::{Incarnations, Storage};
 
 use super::error::{DataDirError, io_error};
-use super::files::{replace_unsynced, sync_directory};
+use super::files::{read_if_exists, replace_unsynced, sync_directory};
 use crate::system::{die, is_disk_full};
 
 const FILE_NAME: &str = "peers";
@@ -17,10 +17,7 @@ pub(crate) struct PeersFile<'a>(pub(crate) &'a Path);
 impl PeersFile<'_> {
     pub(crate) fn read(&self) -> Result<Incarnations, DataDirError> {
         let path = self.0.join(FILE_NAME);
-        let text = match fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            read => read.map_err(io_error("read", &path))?,
-        };
+        let text = read_if_exists(&path, fs::read_to_string)?.unwrap_or_default();
         Incarnations::parse(&text)
             .ok_or_else(|| io_error("make sense of", &path)(io::ErrorKind::InvalidData.into()))
     }

@@ -204,10 +204,8 @@ mod tests {
         let progress = Progress::new(2);
         let text = || progress.report(Micros::from_secs(1)).to_string();
         progress.start_log_creation();
-        assert_eq!(
-            text(),
-            "recovering: the disk makes the first segment of the log of 1 of 2 cores"
-        );
+        let expected = "recovering: the disk makes the first segment of the log of 1 of 2 cores";
+        assert_eq!(text(), expected);
         progress.finish_log_creation();
         assert!(text().starts_with("recovering: 0 of 2 cores"), "{}", text());
     }

@@ -36,29 +36,24 @@ pub(super) struct Chunk {
 }
 
 impl ReadAhead {
-    /// Starts reading `files` in order, in chunks of at most `piece_bytes`. An empty file yields one chunk. With
+    /// Starts reading `files` in order, in chunks of at most `bytes_max`. An empty file yields one chunk. With
     /// `durably`, each file is synced first, so that the returned data is durable.
     ///
     /// # Errors
     /// If the thread cannot be spawned.
     ///
     /// # Panics
-    /// If `piece_bytes` is zero or not a multiple of the block size.
-    pub(super) fn start(
-        files: Vec<PathBuf>,
-        piece_bytes: usize,
-        durably: bool,
-    ) -> io::Result<Self> {
-        assert!(piece_bytes > 0 && piece_bytes.is_multiple_of(BLOCK), "{piece_bytes}");
+    /// If `bytes_max` is zero or not a multiple of the block size.
+    pub(super) fn start(files: Vec<PathBuf>, bytes_max: usize, durably: bool) -> io::Result<Self> {
+        assert!(bytes_max > 0 && bytes_max.is_multiple_of(BLOCK), "{bytes_max}");
         let (filled_chunks, chunks) = mpsc::sync_channel(QUEUED_CHUNKS_MAX);
         let (recycler, free_buffers) = mpsc::channel();
         threads::spawn("read-ahead", move || {
-            let pieces =
-                ChunkReader { bytes_max: piece_bytes, filled_chunks, free_buffers, recycler };
-            let read = files.iter().try_for_each(|path| pieces.read(path, durably));
+            let reader = ChunkReader { bytes_max, filled_chunks, free_buffers, recycler };
+            let read = files.iter().try_for_each(|path| reader.read(path, durably));
             if let Err(StopReason::Failed(error)) = read {
                 // The receiver has been dropped if recovery was aborted.
-                let _ = pieces.filled_chunks.send(Err(error));
+                let _ = reader.filled_chunks.send(Err(error));
             }
         })?;
         Ok(Self { chunks, wait_time: Micros(0), clock: Clock::start() })
@@ -135,12 +130,8 @@ impl ChunkReader {
             memory.ensure_len(whole);
             read_exact_aligned(&mut memory[..whole], &mut file, length)?;
             left -= length;
-            let content = Chunk {
-                memory,
-                length,
-                is_last: left == 0,
-                buffer_recycler: self.recycler.clone(),
-            };
+            let buffer_recycler = self.recycler.clone();
+            let content = Chunk { memory, length, is_last: left == 0, buffer_recycler };
             self.filled_chunks.send(Ok(content)).map_err(|_| StopReason::ConsumerDropped)?;
             if left == 0 {
                 return Ok(());
@@ -180,15 +171,15 @@ mod tests {
         for (path, &length) in paths.iter().zip(&lengths) {
             std::fs::write(path, content(length)).expect("written");
         }
-        for piece_bytes in [BLOCK, 2 * BLOCK, 2 * DISK_READ_BYTES] {
-            let mut files = ReadAhead::start(paths.clone(), piece_bytes, true).expect("a thread");
+        for bytes_max in [BLOCK, 2 * BLOCK, 2 * DISK_READ_BYTES] {
+            let mut files = ReadAhead::start(paths.clone(), bytes_max, true).expect("a thread");
             for &length in &lengths {
                 let (mut found, mut last) = (Vec::new(), false);
                 while !last {
                     let piece = files.next().expect("it is there");
                     found.extend_from_slice(&piece);
                     last = piece.is_last;
-                    assert!(last || piece.len() == piece_bytes, "{} bytes", piece.len());
+                    assert!(last || piece.len() == bytes_max, "{} bytes", piece.len());
                 }
                 assert!(found == content(length), "the file of {length} bytes");
             }

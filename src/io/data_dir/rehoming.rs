@@ -20,7 +20,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
 
 use sunstar_base::{CoreId, GroupId};
@@ -51,10 +50,8 @@ pub(crate) fn migrate(
             let (path, group) = (data_dir.path().into(), lane.id.base());
             return Err(DataDirError::LegacyLaneLayout { path, group }.into());
         }
-        data_dir.switch_superblock(Superblock {
-            core_mapping: Superblock::CORE_MAPPING,
-            ..data_dir.superblock()
-        })?;
+        let core_mapping = Superblock::CORE_MAPPING;
+        data_dir.switch_superblock(Superblock { core_mapping, ..data_dir.superblock() })?;
     }
     if layout_matches(config, &data_dir) {
         return Ok(data_dir);
@@ -75,7 +72,7 @@ pub(crate) fn migrate(
         return Err(error);
     }
     // If the switch fails, either the old or the new layout may be active, so neither is removed.
-    rehoming.switch_superblock(&mut data_dir)?;
+    data_dir.switch_superblock(rehoming.superblock)?;
     data_dir.discard_other_layouts()?;
     tracing::info!(node = %config.node, groups = rehoming.group_count(), "the groups are at home");
     Ok(data_dir)
@@ -158,14 +155,11 @@ impl LayoutMigration {
         let status = status.map_err(|error| io_error("look at the room on", path)(error.into()))?;
         let available = status.f_bavail.saturating_mul(status.f_frsize);
         if needed > available {
-            return Err(DataDirError::InsufficientSpace {
-                path: path.into(),
-                needed,
-                available,
-                smp: data_dir.core_count(),
-                segment_bytes: data_dir.segment_bytes(),
-            }
-            .into());
+            let (smp, segment_bytes) = (data_dir.core_count(), data_dir.segment_bytes());
+            let path = path.into();
+            let error =
+                DataDirError::InsufficientSpace { path, needed, available, smp, segment_bytes };
+            return Err(error.into());
         }
         Ok(needed)
     }
@@ -177,10 +171,6 @@ impl LayoutMigration {
             home.write(progress)?;
         }
         Ok(sync_directory(&root)?)
-    }
-
-    fn switch_superblock(&self, data_dir: &mut DataDir) -> Result<(), LoadError> {
-        Ok(data_dir.switch_superblock(self.superblock)?)
     }
 }
 
@@ -263,11 +253,8 @@ fn link_or_copy(from: &Path, to: &Path) -> Result<(), DataDirError> {
     if fs::hard_link(from, to).is_ok() {
         return Ok(());
     }
-    let copy = || -> io::Result<()> {
-        fs::copy(from, to)?;
-        File::open(to)?.sync_all()
-    };
-    copy().map_err(io_error("copy a snapshot to", to))
+    let copied = fs::copy(from, to).and_then(|_| File::open(to)?.sync_all());
+    copied.map_err(io_error("copy a snapshot to", to))
 }
 
 #[cfg(test)]

@@ -4,13 +4,12 @@
 //! `cluster 5f3a…, through n2`.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 
 use sunstar_base::{ClusterId, NodeId};
 
-use super::error::{DataDirError, io_error};
-use super::files::replace_file;
+use super::error::DataDirError;
+use super::files::{read_if_exists, replace_file};
 
 const FILE_NAME: &str = "rival";
 
@@ -29,9 +28,6 @@ pub(crate) fn record_rival(data_dir: &Path, cluster: ClusterId, caller: NodeId) 
 /// If a claim is recorded, or the file cannot be read.
 pub(crate) fn check_no_rival(data_dir: &Path) -> Result<(), DataDirError> {
     let path = data_dir.join(FILE_NAME);
-    match fs::read_to_string(&path) {
-        Ok(text) => Err(DataDirError::RivalCluster { path, rival: text.trim().to_owned() }),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(io_error("read", &path)(error)),
-    }
+    let Some(text) = read_if_exists(&path, fs::read_to_string)? else { return Ok(()) };
+    Err(DataDirError::RivalCluster { path, rival: text.trim().to_owned() })
 }

@@ -123,11 +123,8 @@ impl Throttle {
     /// requested when the log has 1.5 segments of space left, so matching the log's rate finishes it in time.
     fn pause_after(&self, zeroed: u64, took: Micros) -> Micros {
         let is_behind = zeroed < self.log_bytes.load(Ordering::Relaxed) - self.log_bytes_at_start;
-        if is_behind {
-            Micros(0)
-        } else {
-            Micros(took.0 * ZEROING_PAUSE_FACTOR).min(ZEROING_PAUSE_MAX)
-        }
+        let pause = Micros(took.0 * ZEROING_PAUSE_FACTOR).min(ZEROING_PAUSE_MAX);
+        if is_behind { Micros(0) } else { pause }
     }
 }
 
@@ -140,10 +137,8 @@ pub(crate) fn create_first_segment(
 ) -> io::Result<()> {
     let clock = Clock::start();
     let until = clock.now() + STARTUP_ZEROING_TIME;
-    create_segment(directory, segment, length, STARTUP_CHUNK_BYTES, |_, _| {
-        Ok(is_zeroed && clock.now() < until)
-    })
-    .map(drop)
+    let go_on = |_, _| Ok(is_zeroed && clock.now() < until);
+    create_segment(directory, segment, length, STARTUP_CHUNK_BYTES, go_on).map(drop)
 }
 
 /// Creates a segment durably, or leaves no file behind. After each write of zeros, `go_on` gets the bytes zeroed so far
@@ -196,11 +191,8 @@ mod tests {
 
     #[test]
     fn zeroing_pauses_unless_it_lags_behind_the_log() {
-        let pace = Throttle {
-            log_bytes: Arc::new(1_500.into()),
-            log_bytes_at_start: 1_000,
-            cancel: CancelFlag::default(),
-        };
+        let (log_bytes, cancel) = (Arc::new(1_500.into()), CancelFlag::default());
+        let pace = Throttle { log_bytes, log_bytes_at_start: 1_000, cancel };
         assert_eq!(pace.pause_after(500, Micros(10)), Micros(10 * ZEROING_PAUSE_FACTOR));
         assert_eq!(pace.pause_after(500, ZEROING_PAUSE_MAX), ZEROING_PAUSE_MAX);
         assert_eq!(pace.pause_after(499, Micros(10)), Micros(0));
@@ -209,12 +201,8 @@ mod tests {
     #[test]
     fn skipping_zeroing_also_applies_to_earlier_segments() {
         let directory = sunstar_testbed::machine::directory_on_disk();
-        let mut creator = SegmentCreator::start(
-            directory.path(),
-            ZERO_CHUNK_BYTES as u64,
-            &Notifier::new().unwrap(),
-        )
-        .unwrap();
+        let (length, notifier) = (ZERO_CHUNK_BYTES as u64, Notifier::new().unwrap());
+        let mut creator = SegmentCreator::start(directory.path(), length, &notifier).unwrap();
         (1..=3).for_each(|segment| creator.request(SegmentId(segment)));
         creator.skip_zeroing(SegmentId(2));
         assert!(creator.pending.iter().map(|(_, hurry)| hurry.is_raised()).eq([true, true, false]));

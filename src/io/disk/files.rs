@@ -52,11 +52,8 @@ pub(super) fn create_direct(path: &Path) -> io::Result<File> {
 
 /// Writes aligned blocks. A short write means that the disk is full.
 pub(super) fn write_blocks(file: &File, blocks: &[u8], offset: u64) -> io::Result<()> {
-    if file.write_at(blocks, offset)? == blocks.len() {
-        Ok(())
-    } else {
-        Err(io::ErrorKind::StorageFull.into())
-    }
+    let is_complete = file.write_at(blocks, offset)? == blocks.len();
+    if is_complete { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {

@@ -11,7 +11,7 @@ mod removal;
 mod segments;
 mod snapshots;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod timing;
 
 use std::io;
@@ -181,10 +181,8 @@ impl Disk {
                 Input::LogReadDone { id: tag, bytes: &[] }
             }
         });
-        if !is_write
-            && self.spare_buffers.len() < SPARE_BUFFERS_MAX
-            && memory.capacity() <= SPARE_BYTES_MAX
-        {
+        let lacks_spares = self.spare_buffers.len() < SPARE_BUFFERS_MAX;
+        if !is_write && lacks_spares && memory.capacity() <= SPARE_BYTES_MAX {
             self.spare_buffers.push(memory);
         }
     }

@@ -130,12 +130,8 @@ impl SnapshotFiles {
 
 impl PartialFile {
     fn create(path: &Path) -> io::Result<Self> {
-        Ok(Self {
-            file: create_direct(path)?,
-            write_buffer: BlockMemory::default(),
-            written_bytes: 0,
-            unwritten: Vec::new(),
-        })
+        let (file, write_buffer) = (create_direct(path)?, BlockMemory::default());
+        Ok(Self { file, write_buffer, written_bytes: 0, unwritten: Vec::new() })
     }
 
     fn append(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -11,7 +11,7 @@ use super::creation::ZERO_CHUNK_BYTES;
 use super::removal::CHUNK_BYTES;
 use super::*;
 use crate::data_dir::{Progress, recover};
-use crate::system::{CancelFlag, Completion, Features, WaitParams};
+use crate::system::{CancelFlag, Completion, Features};
 
 const SEGMENT_BYTES: u64 = (ZERO_CHUNK_BYTES + 3 * BLOCK) as u64;
 
@@ -23,6 +23,13 @@ fn with_disk(test: impl FnOnce(&Path, Disk)) {
 
 fn open_disk(path: &Path, segments: &[SegmentId]) -> Disk {
     Disk::open(path, SEGMENT_BYTES, true, segments, &Notifier::new().unwrap()).unwrap()
+}
+
+pub(crate) fn file_names(directory: &Path) -> Vec<String> {
+    let names = fs::read_dir(directory).expect("listed").map(|entry| entry.unwrap().file_name());
+    let mut names: Vec<_> = names.map(|name| name.into_string().unwrap()).collect();
+    names.sort();
+    names
 }
 
 fn await_input(disk: &mut Disk) -> Input<'static> {
@@ -41,13 +48,11 @@ fn prepare_and_wait(disk: &mut Disk, wanted: SegmentId) {
 
 /// Carries out the queued writes and reads on a small ring.
 fn run_file_io(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
-    let (mut ring, mut completions) = (Ring::for_test(Features::ALL), Vec::new());
+    let mut ring = Ring::for_test(Features::ALL);
     let mut left = disk.queued_file_io.len();
     disk.submit(&mut ring);
     while left > 0 {
-        ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
-        ring.take_completions(&mut completions);
-        for completion in completions.drain(..) {
+        for completion in ring.wait_for_completions(Micros::from_secs(1)) {
             let Completion::FileIoDone(transfer, result) = completion else {
                 panic!("not asked for")
             };
@@ -188,14 +193,7 @@ fn snapshot_appears_atomically_and_replaces_older_ones() {
             bytes: bytes.to_vec(),
             last,
         };
-        let names = || {
-            let entries = fs::read_dir(path).expect("there");
-            let mut names: Vec<String> = entries
-                .map(|entry| entry.expect("there").file_name().into_string().expect("ours"))
-                .collect();
-            names.sort();
-            names
-        };
+        let names = || file_names(path);
         fs::write(path.join("4-27.snap"), b"damaged, and not gone by").expect("written");
         for (snapshot, index) in [(1, 10), (2, 25)] {
             disk.write_snapshot(piece(snapshot, index, 0, b"begin", false));

@@ -121,15 +121,9 @@ fn complete_config(
         groups: config.initial_groups,
         random: config.version_max.rules().draws_identity().then_some(random),
     };
-    let Cluster { cluster, founding_config, groups, map, .. } =
+    let Cluster { cluster, founding_config, groups: initial_groups, map: shard_map, .. } =
         bootstrap.cluster(origin, blueprint, decode_map).map_err(io::Error::other)?;
-    Ok(NodeConfig {
-        cluster,
-        founding: Some(founding_config),
-        shard_map: map,
-        initial_groups: groups,
-        ..config
-    })
+    Ok(NodeConfig { cluster, founding: Some(founding_config), shard_map, initial_groups, ..config })
 }
 
 /// Repeatedly contacts the cluster's founding node during recovery, until it responds or the cores are loaded.
@@ -257,20 +251,16 @@ fn read_frame<T>(
 
 #[cfg(test)]
 mod tests {
-    use sunstar_placement::{NodeInfo, ShardMap};
+    use sunstar_placement::ShardMap;
 
     use super::*;
+    use crate::config::node_info;
 
     #[test]
     fn recovering_node_retries_an_unresponsive_founder() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let peer_address = listener.local_addr().unwrap().to_string();
-        let info = |id, peer_address| NodeInfo {
-            id: NodeId(id),
-            client_address: format!("n{id}:1"),
-            peer_address,
-        };
-        let nodes = vec![info(1, peer_address), info(2, "n2:2".to_owned())];
+        let nodes = vec![node_info(1, "n1:1", &peer_address), node_info(2, "n2:1", "n2:2")];
         let shard_map = ShardMap::initial(nodes, 1).unwrap();
         let config = NodeConfig { node: NodeId(2), shard_map, ..NodeConfig::default() };
         let progress = Arc::new(Progress::new(1));

@@ -65,16 +65,11 @@ impl CoreStartup {
             self.create_log(&mut found).map_err(system)?;
         }
         let reactor = self.recover(&mut found, began)?;
-        let mut disk = Disk::open(
-            &self.directory,
-            config.segment_bytes,
-            config.zeroes_segments,
-            &found.segments,
-            self.node.notifier(core),
-        )
-        .map_err(system)?;
-        disk.open_end_mark(&self.directory, self.node.superblock.log_config(core))
-            .map_err(system)?;
+        let NodeConfig { segment_bytes, zeroes_segments, .. } = *config;
+        let (directory, notifier) = (&self.directory, self.node.notifier(core));
+        let disk = Disk::open(directory, segment_bytes, zeroes_segments, &found.segments, notifier);
+        let mut disk = disk.map_err(system)?;
+        disk.open_end_mark(directory, self.node.superblock.log_config(core)).map_err(system)?;
         let Self { node, mesh, listeners, incarnations, .. } = self;
         Core::new(core, node, CoreParts { reactor, ring, mesh, disk, listeners, incarnations })
             .map_err(system)
@@ -131,16 +126,13 @@ impl CoreStartup {
         })?;
         reactor.skip_commands(&self.skipped_commands);
         self.await_wall_clock(&mut reactor);
-        let version_max = node.config.version_max;
+        let NodeConfig { version_max, auto_balance, .. } = node.config;
         reactor.step(node.clock.now(), Input::CapClusterVersion { version_max });
         reactor.step(node.clock.now(), Input::LimitFullMesh { nodes_max: FIRST_NODES_MAX });
         if node.config.consolidates_slots() {
             reactor.step(node.clock.now(), Input::ConcentrateSlotsAtBootstrap);
         }
-        reactor.step(
-            node.clock.now(),
-            Input::SuperviseAtFirstStart { auto_balance: node.config.auto_balance },
-        );
+        reactor.step(node.clock.now(), Input::SuperviseAtFirstStart { auto_balance });
         reactor.step(node.clock.now(), Input::UsersLoaded { table: &self.users });
         let replay = reactor.replay_progress();
         let state = if replay.rest == 0 { "recovered" } else { "loaded: the log is applied next" };

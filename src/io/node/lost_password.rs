@@ -28,9 +28,6 @@ pub fn reset_default_user(
     let edit = Edit::Set(DEFAULT_USER.to_vec(), rules.split(' ').map(Vec::from).collect());
     // Pass a dummy key for node-to-node logins, because a stored user table already has a real one.
     let (bytes, _) = users.apply(&edit, acl_lookup, [0; 32])?;
-    Ok(write_users(
-        &config.data_dir,
-        config.cluster,
-        &UserTable { version: stored.version + VERSION_INCREMENT, bytes },
-    )?)
+    let table = UserTable { version: stored.version + VERSION_INCREMENT, bytes };
+    Ok(write_users(&config.data_dir, config.cluster, &table)?)
 }

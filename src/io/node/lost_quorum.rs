@@ -119,10 +119,7 @@ impl OfflineNode {
             .map_err(|source| RunError::RecoverFiles { core, source })?;
         let config = reactor_config(&self.config, &superblock, &self.clock, core);
         let recovered = found.restore(core, &progress)?;
-        Offline::recover(config, recovered).map_err(|source| RunError::Recover {
-            core,
-            directory,
-            source,
-        })
+        let offline = Offline::recover(config, recovered);
+        offline.map_err(|source| RunError::Recover { core, directory, source })
     }
 }

@@ -199,9 +199,8 @@ fn log_startup(node: &Node, listeners: &Listeners) {
         formatted = node.is_first_start,
         "starting"
     );
-    if let Some(own) =
-        node.config.shard_map.node(node.config.node).filter(|_| listeners.resp.is_empty())
-    {
+    let own = node.config.shard_map.node(node.config.node);
+    if let Some(own) = own.filter(|_| listeners.resp.is_empty()) {
         let client = &own.client_address;
         tracing::info!(
             "to write a key: `sunstar put greeting hello --target {client}`. No Redis port is open: \

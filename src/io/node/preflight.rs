@@ -139,11 +139,10 @@ pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
         let plain = resp.proxy_listeners.iter().map(|listener| ("--resp-plain-addr", listener));
         resp.listeners.iter().map(|listener| ("--resp-addr", listener)).chain(plain)
     });
+    let resp = listeners.map(|(flag, listener)| listen(flag, listener.addr));
     Ok(Listeners {
         client: Some(listen("--client-addr", config.client_addr)?),
-        resp: listeners
-            .map(|(flag, listener)| listen(flag, listener.addr))
-            .collect::<Result<_, _>>()?,
+        resp: resp.collect::<Result<_, _>>()?,
         peer: Some(listen("--peer-addr", config.peer_addr)?),
         admin: config.admin_addr.map(|address| listen("--admin-addr", address)).transpose()?,
     })
@@ -168,7 +167,7 @@ pub(super) fn with_retries<T>(
     for _ in 1..attempts {
         match attempt() {
             Err(PreflightError::AddressInUse { .. } | PreflightError::MemlockLimit { .. }) => {
-                sleep_before_retry()
+                sleep_before_retry();
             }
             settled => return settled,
         }
@@ -208,18 +207,15 @@ pub(super) fn check_settings(config: &NodeConfig) -> Result<(), PreflightError> 
             config.cpuset.len()
         ));
     }
-    if config.segment_bytes < SEGMENT_BYTES_MIN
-        || !config.segment_bytes.is_multiple_of(BLOCK as u64)
-    {
+    let NodeConfig { segment_bytes, node, .. } = *config;
+    if segment_bytes < SEGMENT_BYTES_MIN || !segment_bytes.is_multiple_of(BLOCK as u64) {
         return wrong(format!(
-            "--log-segment-bytes {}: a multiple of {BLOCK}, at least {SEGMENT_BYTES_MIN}",
-            config.segment_bytes
+            "--log-segment-bytes {segment_bytes}: a multiple of {BLOCK}, at least {SEGMENT_BYTES_MIN}"
         ));
     }
-    if config.shard_map.node(config.node).is_none() {
+    if config.shard_map.node(node).is_none() {
         return wrong(format!(
-            "--node-id {} is not among the initial nodes: check --initial-nodes",
-            config.node
+            "--node-id {node} is not among the initial nodes: check --initial-nodes"
         ));
     }
     Ok(())

@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
-use sunstar_base::NodeId;
 use sunstar_base::limits::HANDSHAKE_BODY_MAX;
-use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation};
-use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation, NodeId};
+use sunstar_placement::ShardMap;
 use sunstar_wal::SEGMENT_BYTES_MIN;
 use sunstar_wire::client::encode_open_session;
 use sunstar_wire::frame::{FrameKind, PROTOCOL_VERSION, Scanned, append_frame, scan};
@@ -18,6 +17,8 @@ use sunstar_wire::handshake::{
 };
 
 use super::*;
+use crate::config::node_info;
+use crate::starting::tests::send_request;
 
 /// A node that serves in threads of this process.
 struct TestNode {
@@ -32,9 +33,7 @@ impl TestNode {
     fn start() -> Self {
         let directory = sunstar_testbed::machine::directory_on_disk();
         let config = test_config(directory.path().join("data"));
-        let mut served = Self::start_with(config);
-        served.directory = Some(directory);
-        served
+        Self { directory: Some(directory), ..Self::start_with(config) }
     }
 
     fn start_with(config: NodeConfig) -> Self {
@@ -78,11 +77,7 @@ fn free_address() -> SocketAddr {
 }
 
 fn test_config(data_dir: PathBuf) -> NodeConfig {
-    let node = |id| NodeInfo {
-        id: NodeId(id),
-        client_address: "127.0.0.1:1".to_owned(),
-        peer_address: "127.0.0.1:1".to_owned(),
-    };
+    let node = |id| node_info(id, "127.0.0.1:1", "127.0.0.1:1");
     NodeConfig {
         data_dir,
         client_addr: free_address(),
@@ -102,10 +97,8 @@ struct Connection {
 
 impl Connection {
     fn connect(address: SocketAddr) -> Self {
-        Self {
-            stream: TcpStream::connect(address).expect("it listens"),
-            received: AlignedBuf::new(),
-        }
+        let stream = TcpStream::connect(address).expect("it listens");
+        Self { stream, received: AlignedBuf::new() }
     }
 
     fn send(&mut self, bytes: &[u8]) {
@@ -136,14 +129,9 @@ impl Connection {
     }
 
     fn send_hello(&mut self, cluster: u64, group: u32) {
-        let mut bytes = Vec::new();
-        ClientHello {
-            protocol: PROTOCOL_VERSION,
-            cluster: ClusterId(cluster),
-            group: GroupId(group),
-        }
-        .encode(&mut bytes);
-        self.send(&bytes);
+        let (cluster, group) = (ClusterId(cluster), GroupId(group));
+        let hello = ClientHello { protocol: PROTOCOL_VERSION, cluster, group };
+        self.send(&encoded(|out| hello.encode(out)));
     }
 
     fn hello_reply(&mut self) -> ClientHelloReply {
@@ -166,9 +154,7 @@ impl Connection {
             address: None,
         };
         change(&mut hello);
-        let mut bytes = Vec::new();
-        hello.encode(&mut bytes);
-        self.send(&bytes);
+        self.send(&encoded(|out| hello.encode(out)));
         let reply = self.receive().expect("answered");
         with_frame(&reply, |frame| PeerHelloReply::parse(frame).expect("a reply"))
     }
@@ -176,6 +162,12 @@ impl Connection {
     fn is_closed(&mut self) -> bool {
         self.receive().is_none()
     }
+}
+
+fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode(&mut bytes);
+    bytes
 }
 
 fn with_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&sunstar_wire::frame::Frame<'_>) -> T) -> T {
@@ -189,16 +181,14 @@ fn with_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&sunstar_wire::frame::Fra
 fn a_client_is_served_by_the_core_of_the_group_it_names() {
     let served = TestNode::start();
     for group in [1, 2, 3, 4, 1] {
-        let mut line = served.client();
-        let reply = line.greet_client(7, group);
+        let mut connection = served.client();
+        let reply = connection.greet_client(7, group);
         assert_eq!(reply.refusal, None);
         assert_eq!((reply.node, reply.smp), (NodeId(1), 2));
         assert_eq!(u32::from(reply.core.0), group % 2, "the home of group {group}");
-        let mut request = Vec::new();
         // Send a malformed request: the resulting disconnect shows that a reactor received it.
-        append_frame(FrameKind::MapRequest, b"no such table", &mut request);
-        line.send(&request);
-        assert!(line.is_closed());
+        connection.send(&encoded(|out| append_frame(FrameKind::MapRequest, b"no such table", out)));
+        assert!(connection.is_closed());
     }
     assert_eq!(served.client().greet_client(0, 0).refusal, None, "any cluster, any core");
     let refused = served.client().greet_client(8, 1).refusal.expect("another cluster");
@@ -217,13 +207,13 @@ fn client_that_connects_before_the_cores_run_is_accepted() {
     let (address, mut client) = (config.client_addr, None);
     let served = serve(config, &[], |node| {
         // The first running core passes these connections to cores that are still starting.
-        let lines = [1, 2, 3, 4, 5, 6, 7, 8].map(|group| {
-            let mut line = Connection::connect(address);
-            line.send_hello(7, group);
-            line
+        let connections = [1, 2, 3, 4, 5, 6, 7, 8].map(|group| {
+            let mut connection = Connection::connect(address);
+            connection.send_hello(7, group);
+            connection
         });
         client = Some(thread::spawn(move || {
-            let refusals = lines.map(|mut line| line.hello_reply().refusal);
+            let refusals = connections.map(|mut connection| connection.hello_reply().refusal);
             node.stop();
             refusals
         }));
@@ -241,10 +231,10 @@ fn frames_are_parsed_regardless_of_fragmentation() {
         .encode(&mut stream);
     (0..1_000).for_each(|request| encode_open_session(request, GroupId(99), &mut stream));
     for piece in [1, 7, 1_000, 20_001, stream.len()] {
-        let mut line = served.client();
-        line.stream.set_nodelay(true).unwrap();
-        stream.chunks(piece).for_each(|part| line.send(part));
-        assert!((0..=1_000).all(|_| line.receive().is_some()), "in pieces of {piece}");
+        let mut connection = served.client();
+        connection.stream.set_nodelay(true).unwrap();
+        stream.chunks(piece).for_each(|part| connection.send(part));
+        assert!((0..=1_000).all(|_| connection.receive().is_some()), "in pieces of {piece}");
     }
     served.stop();
 }
@@ -254,12 +244,11 @@ fn malformed_bytes_close_the_connection_on_every_port() {
     let served = TestNode::start();
     let mut oversized = Vec::new();
     append_frame(FrameKind::ClientHello, &[0; HANDSHAKE_BODY_MAX + 1], &mut oversized);
-    let mut misplaced = Vec::new();
-    append_frame(FrameKind::PeerBatch, &[0; 16], &mut misplaced);
+    let misplaced = encoded(|out| append_frame(FrameKind::PeerBatch, &[0; 16], out));
     for bytes in [&[0; 64][..], b"GET / HTTP/1.1\r\n\r\n", &oversized, &misplaced] {
-        for mut line in [served.client(), served.peer()] {
-            line.send(bytes);
-            assert!(line.is_closed());
+        for mut connection in [served.client(), served.peer()] {
+            connection.send(bytes);
+            assert!(connection.is_closed());
         }
     }
     assert_eq!(served.client().greet_client(7, 1).refusal, None, "it still serves");
@@ -269,13 +258,11 @@ fn malformed_bytes_close_the_connection_on_every_port() {
 #[test]
 fn peer_incarnation_is_remembered_across_restarts() {
     let mut served = TestNode::start();
-    let mut line = served.peer();
-    let reply = line.greet_peer(|_| {});
+    let mut connection = served.peer();
+    let reply = connection.greet_peer(|_| {});
     assert_eq!((reply.refusal, reply.node, reply.smp), (None, NodeId(1), 2));
-    let mut question = Vec::new();
-    Ping { number: 5, ..Ping::default() }.encode(&mut question);
-    line.send(&question);
-    let pong = line.receive().expect("answered");
+    connection.send(&encoded(|out| Ping { number: 5, ..Ping::default() }.encode(out)));
+    let pong = connection.receive().expect("answered");
     with_frame(&pong, |frame| {
         assert_eq!(frame.kind, FrameKind::Pong);
         assert_eq!(Ping::parse(frame).expect("intact").number, 5);
@@ -302,12 +289,8 @@ fn admin_port_reports_node_status() {
     let served = TestNode::start();
     let get = |path: &str| {
         let address = served.config.admin_addr.expect("given");
-        let mut stream = TcpStream::connect(address).expect("it listens");
         let request = format!("GET {path} HTTP/1.1\r\nhost: n1\r\nconnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).expect("taken");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("text");
-        answer
+        send_request(address, &request)
     };
     assert!(get("/livez").starts_with("HTTP/1.1 200"));
     assert!(get("/readyz").starts_with("HTTP/1.1 503"), "a majority is missing");

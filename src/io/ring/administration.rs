@@ -33,27 +33,29 @@ impl Core {
 
     pub(super) fn handle_query(&mut self, query: Query) {
         match query {
-            Query::Authorize(admission, asker) => self.authorize_admin_request(admission, asker),
-            Query::BackupSource(asker) => asker.answer(self.export_source()),
-            Query::EditUsers { author, edit, responder: asker } => {
-                self.edit_users(Requester::Admin(asker), (author, edit));
+            Query::Authorize(admission, responder) => {
+                self.authorize_admin_request(admission, responder);
             }
-            Query::GetReloadJob(asker) => {
+            Query::BackupSource(responder) => responder.answer(self.export_source()),
+            Query::EditUsers { author, edit, responder } => {
+                self.edit_users(Requester::Admin(responder), (author, edit));
+            }
+            Query::GetReloadJob(responder) => {
                 let reloader = self.node.config.reloader.clone();
-                asker.answer(Box::new(move || reloader.reload()));
+                responder.answer(Box::new(move || reloader.reload()));
             }
-            Query::IsPasswordIgnored(asker) => {
-                asker.answer(self.auth.acl.borrow().ignores_first_password());
+            Query::IsPasswordIgnored(responder) => {
+                responder.answer(self.auth.acl.borrow().ignores_first_password());
             }
             Query::HandshakeFailed => self.auth.handshakes.failure_count += 1,
-            Query::Status { detail, responder: asker } => {
-                let ticket = self.queries().pending_reports.register((asker, Vec::new()));
+            Query::Status { detail, responder } => {
+                let ticket = self.queries().pending_reports.register((responder, Vec::new()));
                 self.mesh.broadcast(|| MeshMessage::StatusRequest { ticket, detail });
                 let report = self.status_report(detail);
                 self.collect_report(ticket, report);
             }
-            Query::Membership { group, operation, author, reply: asker } => {
-                let ticket = self.queries().pending_operations.register(asker);
+            Query::Membership { group, operation, author, reply: responder } => {
+                let ticket = self.queries().pending_operations.register(responder);
                 if let Some(author) = author {
                     self.record_change_author(ticket, group, author);
                 }
@@ -62,23 +64,24 @@ impl Core {
                         self.step(Input::AdminGroup { ticket, group, operation });
                     }
                     home => {
-                        self.mesh.send(home, MeshMessage::AdminRequest { ticket, group, operation })
+                        self.mesh
+                            .send(home, MeshMessage::AdminRequest { ticket, group, operation });
                     }
                 }
             }
-            Query::Placement { operation, author, responder: asker } => {
-                let ticket = self.queries().pending_operations.register(asker);
+            Query::Placement { operation, author, responder } => {
+                let ticket = self.queries().pending_operations.register(responder);
                 self.ask_master(ticket, MasterRequest::Govern { author: Some(author), operation });
             }
-            Query::Report(request, asker) => {
-                let ticket = self.queries().pending_operations.register(asker);
+            Query::Report(request, responder) => {
+                let ticket = self.queries().pending_operations.register(responder);
                 self.ask_master(ticket, request);
             }
-            Query::ShardMap(asker) => {
+            Query::ShardMap(responder) => {
                 let map = ShardMap::clone(self.peering.map());
-                asker.answer(Box::new(StoredMap { cluster: self.node.config.cluster, map }));
+                responder.answer(Box::new(StoredMap { cluster: self.node.config.cluster, map }));
             }
-            Query::Version(asker) => asker.answer(self.reactor.cluster_version()),
+            Query::Version(responder) => responder.answer(self.reactor.cluster_version()),
             Query::PublishSample { observation, encoded_digest } => {
                 let nodes = observation.leader_zone();
                 if nodes != self.queries().last_sample.leader_zone() {
@@ -88,17 +91,17 @@ impl Core {
                 self.queries().last_sample = observation;
                 self.peering.publish_digest(encoded_digest);
             }
-            Query::LatestSample(asker) => asker.answer(self.queries().last_sample.clone()),
-            Query::ClusterHealth { refresh_stale, responder: asker } => {
+            Query::LatestSample(responder) => responder.answer(self.queries().last_sample.clone()),
+            Query::ClusterHealth { refresh_stale, responder } => {
                 if refresh_stale {
                     self.peering.request_digests(self.now);
                     self.pump_peering();
                 }
-                asker.answer(self.cluster_health());
+                responder.answer(self.cluster_health());
             }
-            Query::NodeIdentity { node, new_incarnation, responder: asker } => {
+            Query::NodeIdentity { node, new_incarnation, responder } => {
                 let is_other = self.peering.nodes().contains_key(&node);
-                asker.answer(is_other.then(|| self.member_identity(node, new_incarnation)));
+                responder.answer(is_other.then(|| self.member_identity(node, new_incarnation)));
             }
         }
     }
@@ -109,12 +112,9 @@ impl Core {
             return self.mesh.send(CoreId(0), MeshMessage::AdminAnswer(Box::new(answer)));
         }
         self.handle_admin_answer(&answer);
-        if let Some(asker) = self
-            .queries
-            .as_mut()
-            .and_then(|it| it.pending_operations.pending.remove(&answer.ticket))
-        {
-            asker.answer(answer.answer);
+        let operations = self.queries.as_mut().map(|it| &mut it.pending_operations);
+        if let Some(responder) = operations.and_then(|it| it.pending.remove(&answer.ticket)) {
+            responder.answer(answer.answer);
         }
     }
 
@@ -131,13 +131,13 @@ impl Core {
     pub(super) fn collect_report(&mut self, ticket: u64, report: CoreReport) {
         let cores = self.mesh.core_count();
         let pending = &mut self.queries().pending_reports.pending;
-        let Some((asker, mut reports)) = pending.remove(&ticket) else { return };
+        let Some((responder, mut reports)) = pending.remove(&ticket) else { return };
         reports.push(report);
         if reports.len() < cores {
-            pending.insert(ticket, (asker, reports));
+            pending.insert(ticket, (responder, reports));
         } else {
             reports.cold_sort_by_key(|report| report.status.core);
-            asker.answer(self.node_report(reports));
+            responder.answer(self.node_report(reports));
         }
     }
 
@@ -232,12 +232,8 @@ impl Core {
     fn member_identity(&mut self, node: NodeId, accept: Option<Incarnation>) -> IdentityResult {
         if let Some(incarnation) = accept {
             let time = (self.now, self.node.clock.wall_time(self.now));
-            self.peering.replace_incarnation(
-                time,
-                node,
-                incarnation,
-                &mut PeersFile(&self.node.config.data_dir),
-            )?;
+            let mut peers_file = PeersFile(&self.node.config.data_dir);
+            self.peering.replace_incarnation(time, node, incarnation, &mut peers_file)?;
             self.pump_peering();
         }
         let known = self.peering.incarnations().known(node);

@@ -107,10 +107,8 @@ mod tests {
         let mut slow = buffers.track(Role::Peer);
         assert!(!buffers.is_link_full(LINK_BYTES_MAX, 4));
         slow.set(LINK_BYTES_MAX + 1);
-        assert!(
-            buffers.is_link_full(LINK_BYTES_MAX + 1, 4)
-                && !buffers.is_link_full(LINK_BYTES_MAX / 4, 4)
-        );
+        assert!(buffers.is_link_full(LINK_BYTES_MAX + 1, 4));
+        assert!(!buffers.is_link_full(LINK_BYTES_MAX / 4, 4));
     }
 
     #[test]

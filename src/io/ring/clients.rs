@@ -100,10 +100,9 @@ impl Core {
     /// Stops waiting for a handshake and closes the connection, except for a plaintext Redis client, which has no
     /// handshake and may stay idle.
     fn abort_handshake(&mut self, token: Token, reason: &CloseReason) {
-        let is_silent_resp = self
-            .sockets
-            .get(token)
-            .is_some_and(|it| it.role == Role::Arriving(Port::Resp) && it.tls.is_none());
+        let socket = self.sockets.get(token);
+        let is_silent_resp =
+            socket.is_some_and(|it| it.role == Role::Arriving(Port::Resp) && it.tls.is_none());
         if is_silent_resp && self.auth.security.accepts_plain(Port::Resp) {
             self.start_protocol(token, Port::Resp);
         } else {
@@ -155,7 +154,7 @@ impl Core {
         match self.detach_socket(token, rest) {
             Some(handed) if home == self.id => self.adopt_client(handed, credentials.as_ref()),
             Some(handed) => {
-                self.mesh.send(home, MeshMessage::ClientSocket(handed, credentials.map(Box::new)))
+                self.mesh.send(home, MeshMessage::ClientSocket(handed, credentials.map(Box::new)));
             }
             None => {}
         }

@@ -130,6 +130,7 @@ impl Core {
         let mut read_buffer = AlignedBuf::new();
         read_buffer.resize(SOCKET_READ_BYTES);
         let auth = Authentication::new(&config.security);
+        let is_recovered = reactor.replay_progress().rest == 0;
         Ok(Self {
             id,
             now: node.clock.now(),
@@ -138,10 +139,7 @@ impl Core {
             metrics: MetricCounters::default(),
             cpu_contention: (config.overprovisioned && config.core_count() > 1)
                 .then(CpuContention::default),
-            replay_state: Some(ReplayState::new(
-                node.clock.now(),
-                reactor.replay_progress().rest == 0,
-            )),
+            replay_state: Some(ReplayState::new(node.clock.now(), is_recovered)),
             reactor,
             reactor_has_input: true,
             reactor_deadline: Time(0),

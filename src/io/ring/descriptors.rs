@@ -172,14 +172,9 @@ mod tests {
     fn every_use_gets_descriptors_under_any_valid_limit() {
         for limit in [256, 400, 1_024, 65_536, u64::MAX] {
             let it = FdBudget::new(limit, CLUSTER_SIZE);
-            let steps = [
-                32,
-                it.clients_max,
-                it.client_fd_limit,
-                it.admin_fd_limit,
-                it.peer_fd_limit,
-                limit - 32,
-            ];
+            let FdBudget { clients_max, client_fd_limit, admin_fd_limit, peer_fd_limit, .. } = it;
+            let steps =
+                [32, clients_max, client_fd_limit, admin_fd_limit, peer_fd_limit, limit - 32];
             assert!(steps.is_sorted_by(|low, high| low < high), "{it:?}");
         }
         assert!(FdBudget::new(65_536, CLUSTER_SIZE).clients_max > 64_000);
@@ -188,18 +183,12 @@ mod tests {
 
     #[test]
     fn thirty_large_nodes_leave_most_descriptors_to_clients() {
-        let large = ClusterSize {
-            cores: 32,
-            other_nodes: 29,
-            remote_cores: 29 * 32,
-            groups: 960,
-            ..CLUSTER_SIZE
-        };
+        let (cores, other_nodes) = (32, 29);
+        let remote_cores = other_nodes * cores;
+        let large = ClusterSize { cores, other_nodes, remote_cores, groups: 960, ..CLUSTER_SIZE };
         assert!(FdBudget::new(65_536, large).clients_max > 50_000);
-        assert!(
-            FdBudget::new(65_536, ClusterSize { connects_per_node: false, ..large }).clients_max
-                < 25_000
-        );
+        let per_core = ClusterSize { connects_per_node: false, ..large };
+        assert!(FdBudget::new(65_536, per_core).clients_max < 25_000);
     }
 
     #[test]

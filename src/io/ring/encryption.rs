@@ -31,11 +31,9 @@ impl Core {
         let security = &self.auth.security;
         match (&security.tls, self.sockets.get_mut(token)) {
             (Some(tls), Some(socket)) if bytes.first() == Some(&HANDSHAKE_BYTE) => {
-                socket.tls = Some(Box::new(if port == Port::Peer {
-                    tls.accept_node()
-                } else {
-                    tls.accept_client()
-                }));
+                let is_peer = port == Port::Peer;
+                let tunnel = if is_peer { tls.accept_node() } else { tls.accept_client() };
+                socket.tls = Some(Box::new(tunnel));
             }
             _ if security.accepts_plain(port) => self.start_protocol(token, port),
             _ => {
@@ -53,7 +51,7 @@ impl Core {
         match (socket.decrypt(records, &mut plain), socket.role) {
             (Err(error), _) => self.fail_handshake(token, &CloseReason::Tls(error)),
             (Ok(()), Role::Arriving(port)) if !socket.is_handshaking() => {
-                self.start_protocol(token, port)
+                self.start_protocol(token, port);
             }
             (Ok(()), _) => {}
         }

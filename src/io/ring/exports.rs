@@ -112,12 +112,10 @@ impl Core {
     pub(super) fn export_source(&self) -> BackupSource {
         let nodes =
             self.peering.map().nodes.iter().map(|it| (it.id, it.client_address.clone())).collect();
-        let guard = self.auth.acl.borrow();
-        let (name, key) = guard.node_credentials();
-        let users_and_settings = UsersAndSettings::from_users(
-            guard.users(),
-            self.reactor.cluster_version().rules().has_settings(),
-        );
+        let acl = self.auth.acl.borrow();
+        let (name, key) = acl.node_credentials();
+        let has_settings = self.reactor.cluster_version().rules().has_settings();
+        let users_and_settings = UsersAndSettings::from_users(acl.users(), has_settings);
         let tls = self.auth.security.outbound_tls().cloned();
         BackupSource {
             cluster: self.node.config.cluster,
@@ -184,10 +182,8 @@ impl Core {
                 }
                 Some(Chunk::End(result)) => return Some(result),
                 None => {
-                    if download
-                        .keepalive_at
-                        .is_some_and(|at| self.now.since(at) >= KEEPALIVE_INTERVAL)
-                    {
+                    let is_due = |at| self.now.since(at) >= KEEPALIVE_INTERVAL;
+                    if download.keepalive_at.is_some_and(is_due) {
                         download.keepalive_at = Some(self.now);
                         self.reply(download.connection, b"\n".to_vec());
                     }
@@ -215,21 +211,14 @@ mod tests {
     #[test]
     fn only_a_full_socket_without_progress_is_stalled() {
         let mut stall = StallDetector { backlog: 0, last_progress: Time(0) };
-        let full = BACKLOG_MAX + 9;
-        let seen = [
-            (100, 0),
-            (200, 5),
-            (300, 5),
-            (301, full),
-            (360, full - 1),
-            (419, full - 1),
-            (420, full - 1),
-        ];
+        let (full, less) = (BACKLOG_MAX + 9, BACKLOG_MAX + 8);
+        let seen =
+            [(100, 0), (200, 5), (300, 5), (301, full), (360, less), (419, less), (420, less)];
         let stalled = seen.into_iter().filter(|&(seconds, backlog)| {
             let now = Time(seconds * 1_000_000);
             stall.observe(backlog, now);
             stall.is_stalled_for(STALL_TIMEOUT, now)
         });
-        assert_eq!(stalled.collect::<Vec<_>>(), [(420, full - 1)]);
+        assert_eq!(stalled.collect::<Vec<_>>(), [(420, less)]);
     }
 }

@@ -30,22 +30,22 @@ pub(super) struct BackgroundWriter<W> {
 
 impl<W: Clone + Send + 'static> BackgroundWriter<W> {
     pub(super) fn start(
-        what: &'static str,
+        label: &'static str,
         store: fn(&Path, ClusterId, &W) -> Result<(), DataDirError>,
         config: &NodeConfig,
         bell: &Arc<Notifier>,
     ) -> io::Result<Self> {
         let (mailbox, results) = Mailbox::new(bell);
         let (directory, cluster) = (config.data_dir.clone(), config.cluster);
-        let worker = Worker::start(what, move |write, _| {
+        let worker = Worker::start(label, move |write, _| {
             mailbox.post(match store(&directory, cluster, &write) {
                 Ok(()) => Ok(write),
                 Err(DataDirError::Io { source, .. }) if is_disk_full(&source) => Err(write),
-                Err(error) => die(&format!("keeping the {what}"), &error),
+                Err(error) => die(&format!("keeping the {label}"), &error),
             });
         })?;
         Ok(Self {
-            label: what,
+            label,
             worker,
             results,
             is_busy: false,

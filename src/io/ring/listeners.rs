@@ -6,7 +6,7 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::event::{Timespec, epoll};
 use sunstar_base::{Micros, Time};
@@ -85,14 +85,8 @@ impl WarningLimiter {
 impl Acceptor {
     pub(super) fn new(listeners: Listeners, bell: &Notifier, ring: &mut Ring) -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-        let add = |what: BorrowedFd<'_>, data| {
-            epoll::add(
-                &epoll,
-                what,
-                epoll::EventData::new_u64(data),
-                epoll::EventFlags::IN | epoll::EventFlags::ET,
-            )
-        };
+        let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
+        let add = |fd, tag| epoll::add(&epoll, fd, epoll::EventData::new_u64(tag), flags);
         add(bell.as_fd(), WAKEUP_TAG)?;
         listeners.all().try_for_each(|(_, listener)| add(listener.as_fd(), LISTENER_TAG))?;
         ring.watch(EPOLL_TAG, &epoll, Interest::Readable);

@@ -32,13 +32,10 @@ impl AbandonedTxnDetector {
             reactor.open_txns().iter().map(|(left, _)| left.transaction.nonce).collect();
         let before = std::mem::replace(self, Self { checked_at: now, unfinished_txns });
         (!before.unfinished_txns.is_disjoint(&self.unfinished_txns)).then(|| RespConfig {
-            listeners: Vec::new(),
-            forwards_commands: false,
-            proxy_listeners: Vec::new(),
-            unordered_pipelines: false,
             cross_group: CrossGroupMode::Refuse,
             argument_bytes_max: COMMAND_BYTES_MAX,
             command_bytes_max: COMMAND_BYTES_MAX,
+            ..RespConfig::default()
         })
     }
 }

@@ -23,7 +23,7 @@ use crate::system::{Notifier, Ring};
 /// The shared handle with which any core can wake one particular core.
 pub(crate) struct CoreWaker {
     pub(super) eventfd: Arc<Notifier>,
-    /// The core's `check_io_uring`, if it supports ring messages, which wake it without a system call. Set before the core
+    /// The core's `io_uring`, if it supports ring messages, which wake it without a system call. Set before the core
     /// first sleeps.
     ring_fd: OnceLock<OwnedFd>,
     /// Whether the core is asleep or about to sleep. A sender that clears this flag must wake it.
@@ -32,11 +32,8 @@ pub(crate) struct CoreWaker {
 
 impl CoreWaker {
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self {
-            eventfd: Notifier::new()?,
-            ring_fd: OnceLock::new(),
-            asleep: AtomicBool::new(false),
-        })
+        let eventfd = Notifier::new()?;
+        Ok(Self { eventfd, ring_fd: OnceLock::new(), asleep: AtomicBool::new(false) })
     }
 
     /// Wakes `core` if it is asleep. Its messages must already have been pushed.
@@ -92,32 +89,29 @@ fn queued_bytes_max(cores: usize) -> usize {
 }
 
 /// Connects all cores pairwise, and returns each core's endpoints.
-pub(crate) fn connect_cores(sleepers: &Arc<[CoreWaker]>) -> Vec<Mesh> {
-    let cores = sleepers.len();
-    let mut meshes: Vec<Mesh> = (0..cores).map(|core| Mesh::unconnected(core, sleepers)).collect();
+pub(crate) fn connect_cores(wakers: &Arc<[CoreWaker]>) -> Vec<Mesh> {
+    let cores = wakers.len();
+    let mut meshes: Vec<Mesh> = (0..cores).map(|core| Mesh::unconnected(core, wakers)).collect();
     for from in 0..cores {
         for to in (0..cores).filter(|&to| to != from) {
             let (ring, consumer) = RingBuffer::new(ring_capacity(cores));
             let queued_bytes = Arc::new(AtomicUsize::new(0));
             meshes[to].receivers[from] =
                 Some(RingReceiver { ring: consumer, queued_bytes: queued_bytes.clone() });
-            meshes[from].senders[to] = Some(RingSender {
-                ring,
-                overflow: VecDeque::new(),
-                needs_wake: false,
-                queued_bytes,
-            });
+            let overflow = VecDeque::new();
+            let sender = RingSender { ring, overflow, needs_wake: false, queued_bytes };
+            meshes[from].senders[to] = Some(sender);
         }
     }
     meshes
 }
 
 impl Mesh {
-    fn unconnected(core: usize, sleepers: &Arc<[CoreWaker]>) -> Self {
-        let cores = sleepers.len();
+    fn unconnected(core: usize, wakers: &Arc<[CoreWaker]>) -> Self {
+        let cores = wakers.len();
         Self {
             own_core: CoreId(u16::try_from(core).expect("preflight limits the number of cores")),
-            wakers: sleepers.clone(),
+            wakers: wakers.clone(),
             receivers: (0..cores).map(|_| None).collect(),
             senders: (0..cores).map(|_| None).collect(),
             needs_flush: false,
@@ -129,30 +123,30 @@ impl Mesh {
     ///
     /// # Panics
     /// If `to` is this core or does not exist.
-    pub(super) fn send(&mut self, to: CoreId, letter: MeshMessage) {
+    pub(super) fn send(&mut self, to: CoreId, message: MeshMessage) {
         let me = self.own_core;
-        let outlet = self.senders[usize::from(to.0)]
+        let sender = self.senders[usize::from(to.0)]
             .as_mut()
             .unwrap_or_else(|| panic!("core {me} sent a letter to itself"));
         self.needs_flush = true;
         self.messages_sent += 1;
-        outlet.send(letter);
+        sender.send(message);
     }
 
     /// Whether `bytes` more for core `to` would exceed the limit. `send` does not enforce the limit, since some
     /// messages cannot be rejected.
     pub(super) fn is_full(&self, to: CoreId, bytes: usize) -> bool {
-        let outlet = self.senders[usize::from(to.0)].as_ref();
-        let load = outlet.map_or(0, |outlet| outlet.queued_bytes.load(Ordering::Relaxed));
+        let sender = self.senders[usize::from(to.0)].as_ref();
+        let load = sender.map_or(0, |sender| sender.queued_bytes.load(Ordering::Relaxed));
         load > 0 && load + bytes > queued_bytes_max(self.core_count())
     }
 
     /// Sends every other core a message built by the given closure.
-    pub(super) fn broadcast(&mut self, mut letter: impl FnMut() -> MeshMessage) {
-        for outlet in self.senders.iter_mut().flatten() {
+    pub(super) fn broadcast(&mut self, mut message: impl FnMut() -> MeshMessage) {
+        for sender in self.senders.iter_mut().flatten() {
             self.needs_flush = true;
             self.messages_sent += 1;
-            outlet.send(letter());
+            sender.send(message());
         }
     }
 
@@ -161,28 +155,28 @@ impl Mesh {
         if !std::mem::take(&mut self.needs_flush) {
             return;
         }
-        for ((outlet, sleeper), core) in self.senders.iter_mut().zip(self.wakers.iter()).zip(0..) {
-            let Some(outlet) = outlet else { continue };
-            outlet.push_overflow();
-            self.needs_flush |= !outlet.overflow.is_empty();
-            if std::mem::take(&mut outlet.needs_wake) {
-                sleeper.wake(core, ring);
+        for ((sender, waker), core) in self.senders.iter_mut().zip(self.wakers.iter()).zip(0..) {
+            let Some(sender) = sender else { continue };
+            sender.push_overflow();
+            self.needs_flush |= !sender.overflow.is_empty();
+            if std::mem::take(&mut sender.needs_wake) {
+                waker.wake(core, ring);
             }
         }
     }
 
     /// Whether the other cores have received all messages from this core.
     pub(super) fn all_delivered(&self) -> bool {
-        self.senders.iter().flatten().all(|outlet| {
-            outlet.overflow.is_empty() && outlet.ring.slots() == outlet.ring.buffer().capacity()
+        self.senders.iter().flatten().all(|sender| {
+            sender.overflow.is_empty() && sender.ring.slots() == sender.ring.buffer().capacity()
         })
     }
 
     pub(super) fn receive(&mut self, from: usize) -> Option<MeshMessage> {
-        let inlet = self.receivers[from].as_mut()?;
-        let letter = inlet.ring.pop().ok()?;
-        inlet.queued_bytes.fetch_sub(letter.payload_bytes(), Ordering::Relaxed);
-        Some(letter)
+        let receiver = self.receivers[from].as_mut()?;
+        let message = receiver.ring.pop().ok()?;
+        receiver.queued_bytes.fetch_sub(message.payload_bytes(), Ordering::Relaxed);
+        Some(message)
     }
 
     pub(super) fn core_count(&self) -> usize {
@@ -190,16 +184,14 @@ impl Mesh {
     }
 
     pub(super) fn has_messages(&self) -> bool {
-        self.receivers.iter().flatten().any(|inlet| !inlet.ring.is_empty())
+        self.receivers.iter().flatten().any(|receiver| !receiver.ring.is_empty())
     }
 
     /// Registers `ring` as the target for waking this core, if the kernel supports ring messages.
     pub(super) fn register_ring(&self, ring: &Ring) -> io::Result<()> {
         if let Some(address) = ring.wake_fd()? {
-            self.wakers[usize::from(self.own_core.0)]
-                .ring_fd
-                .set(address)
-                .expect("a core has one ring");
+            let waker = &self.wakers[usize::from(self.own_core.0)];
+            waker.ring_fd.set(address).expect("a core has one ring");
         }
         Ok(())
     }
@@ -218,27 +210,27 @@ impl Mesh {
 }
 
 impl RingSender {
-    fn send(&mut self, letter: MeshMessage) {
-        self.queued_bytes.fetch_add(letter.payload_bytes(), Ordering::Relaxed);
+    fn send(&mut self, message: MeshMessage) {
+        self.queued_bytes.fetch_add(message.payload_bytes(), Ordering::Relaxed);
         if self.overflow.is_empty() {
-            self.push(letter);
+            self.push(message);
         } else {
-            self.overflow.push_back(letter);
+            self.overflow.push_back(message);
         }
     }
 
-    fn push(&mut self, letter: MeshMessage) {
-        match self.ring.push(letter) {
+    fn push(&mut self, message: MeshMessage) {
+        match self.ring.push(message) {
             Ok(()) => self.needs_wake = true,
-            Err(PushError::Full(letter)) => self.overflow.push_front(letter),
+            Err(PushError::Full(message)) => self.overflow.push_front(message),
         }
     }
 
     fn push_overflow(&mut self) {
         while !self.ring.is_full()
-            && let Some(letter) = self.overflow.pop_front()
+            && let Some(message) = self.overflow.pop_front()
         {
-            self.push(letter);
+            self.push(message);
         }
     }
 }

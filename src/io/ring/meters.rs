@@ -73,6 +73,7 @@ impl Core {
 
     pub(super) fn collect_metrics(&self) -> CoreMetrics {
         let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
+        let up_since = |node| self.reactor.up_since(node);
         CoreMetrics {
             busy_time: self.metrics.busy_time(),
             poll_time: self.metrics.poll_time,
@@ -88,10 +89,7 @@ impl Core {
             redis_commands: gateway.map(Gateway::totals).unwrap_or_default(),
             txn_stats: gateway.map(Gateway::cross_group_totals).unwrap_or_default(),
             redis_clients: gateway.map_or(0, Gateway::client_count),
-            unresponsive_nodes: self
-                .metrics
-                .dial_tracker
-                .failing(self.now, |node| self.reactor.up_since(node)),
+            unresponsive_nodes: self.metrics.dial_tracker.failing(self.now, up_since),
             led_groups: self.reactor.groups_led().collect(),
             migrating_slots: self.reactor.slots_in_transit().collect(),
             ..CoreMetrics::default()

@@ -1,4 +1,4 @@
-//! A core's loop: one thread, one `check_io_uring`, and one system call per turn.
+//! A core's loop: one thread, one `io_uring`, and one system call per turn.
 //!
 //! ```text
 //!   ┌─▶ submit sends, log writes and wake-ups, and wait                     waiting.rs

@@ -29,7 +29,7 @@ impl Core {
                 Output::Send(token, bytes) => self.send(token, bytes),
                 Output::Close(token, ending) => self.close(token, &ending.into()),
                 Output::Broadcast(news) => {
-                    self.mesh.broadcast(|| MeshMessage::PeerUpdate(news.clone()))
+                    self.mesh.broadcast(|| MeshMessage::PeerUpdate(news.clone()));
                 }
                 Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {
                     self.step(Input::NodeUp { node, incarnation, is_first, smp });
@@ -37,7 +37,7 @@ impl Core {
                 Output::NodeDown(node) => self.step(Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.step(Input::PeerLinkReset { peer }),
                 Output::MapReceived(epoch, bytes) => {
-                    self.step(Input::MapReceived { epoch, bytes: &bytes })
+                    self.step(Input::MapReceived { epoch, bytes: &bytes });
                 }
                 Output::RivalCluster(rival) => self.handle_rival_cluster(rival),
             }
@@ -126,11 +126,8 @@ impl Core {
             (DialOrigin::Gateway(connection), Some(listener))
                 if listener.transport.is_dialling(connection) =>
             {
-                listener.transport.finish_dial(
-                    connection,
-                    connect(Role::Forward(connection)),
-                    self.now,
-                );
+                let token = connect(Role::Forward(connection));
+                listener.transport.finish_dial(connection, token, self.now);
             }
             (DialOrigin::Gateway(_), _) => {}
         }

@@ -42,13 +42,9 @@ impl Queries {
         let (mailbox, receiver) = Mailbox::new(node.notifier(CoreId(0)));
         let inbox = Inbox::new(move |query| mailbox.post(query));
         let allows_io_uring = node.config.io_backend != IoBackend::Epoll;
+        let progress = node.startup_reporter.progress.clone();
         Ok(Self {
-            _sampler: Sampler::start(
-                &node.config,
-                node.clock,
-                node.startup_reporter.progress.clone(),
-                inbox.clone(),
-            )?,
+            _sampler: Sampler::start(&node.config, node.clock, progress, inbox.clone())?,
             server: Server::start(node.config.cluster, inbox, with_process_usage, allows_io_uring)?,
             receiver,
             pending_operations: PendingQueries::new(),

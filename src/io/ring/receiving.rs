@@ -154,7 +154,7 @@ impl Core {
             };
             match scan(rest, body_max)? {
                 Scanned::Incomplete { needed } => {
-                    socket.buffer_partial(std::mem::take(&mut rest), needed)
+                    socket.buffer_partial(std::mem::take(&mut rest), needed);
                 }
                 Scanned::Frame(frame) => {
                     rest = &rest[frame.bytes.len()..];

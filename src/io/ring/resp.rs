@@ -26,12 +26,8 @@ impl Core {
         }
         let (local, elsewhere) =
             (socket.local_address().unwrap_or(address), listener.other_core_clients(&self.node));
-        listener.transport.gateway.on_connect(
-            ConnectionId(token.0),
-            (address, local),
-            elsewhere,
-            self.now,
-        );
+        let connection = ConnectionId(token.0);
+        listener.transport.gateway.on_connect(connection, (address, local), elsewhere, self.now);
         listener.publish_client_count(&self.node);
     }
 
@@ -44,10 +40,8 @@ impl Core {
 
     pub(super) fn pass_to_gateway(&mut self, message: ToGateway) {
         if let Some(listener) = &mut self.resp {
-            listener
-                .transport
-                .gateway
-                .on_broker_message_with(message, self.now, &|| core_stats(&self.reactor));
+            let gateway = &mut listener.transport.gateway;
+            gateway.on_broker_message_with(message, self.now, &|| core_stats(&self.reactor));
         } else if let Some(answer) = message.empty_response() {
             self.step(Input::PubSub(answer));
         }
@@ -74,7 +68,7 @@ impl Core {
                 }
                 TransportOutput::Forward(token, bytes) => self.send(token, bytes),
                 TransportOutput::CloseRemote(token) => {
-                    self.close(token, &Ending::Superseded.into())
+                    self.close(token, &Ending::Superseded.into());
                 }
             }
         }
@@ -84,7 +78,7 @@ impl Core {
         match output {
             Output::Send { connection, bytes } => self.reply(connection, bytes),
             Output::SendAndConfirm { connection, bytes } => {
-                self.reply_with_receipt(Token(connection.0), bytes)
+                self.reply_with_receipt(Token(connection.0), bytes);
             }
             Output::PauseReading { connection } | Output::ResumeReading { connection } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {

@@ -57,6 +57,7 @@ impl RespListener {
         let config = &node.config;
         let client_address =
             config.shard_map.node(config.node).map(|node| node.client_address.clone());
+        let wall_offset = node.clock.wall_clock_offset();
         let settings = Settings {
             core,
             smp: config.core_count(),
@@ -64,16 +65,12 @@ impl RespListener {
             listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
             proxies: resp.forwards_commands,
             timeout: COMMAND_TIMEOUT,
-            seed: node.clock.wall_clock_offset() ^ u64::from(core).rotate_left(32),
+            seed: wall_offset ^ u64::from(core).rotate_left(32),
             started_at: node.clock.now(),
-            wall_offset: node.clock.wall_clock_offset(),
+            wall_offset,
             memory_max: config.memory_bytes,
             process_id: std::process::id(),
-            run_id: format!(
-                "{:016x}{:024x}",
-                node.superblock.incarnation.0,
-                node.clock.wall_clock_offset()
-            ),
+            run_id: format!("{:016x}{wall_offset:024x}", node.superblock.incarnation.0),
             directory: config.data_dir.display().to_string(),
             keepalive_seconds: KEEPALIVE_SECONDS,
             secure_random: process::fill_secure_random,
@@ -138,14 +135,12 @@ impl RespListener {
             }
             gateway.update_view(View { stats: node_stats(node), ..gateway.view().clone() });
         }
-        let version = reactor.cluster_version();
+        let mut version = reactor.cluster_version();
         // A new cluster starts at version 1, so use the upcoming version to hide the old restrictions from clients.
         // That is unnecessary once the active version has cross-group transactions.
-        let version = if version.rules().has_holds() {
-            version
-        } else {
-            version.max(reactor.imminent_version(now))
-        };
+        if !version.rules().has_holds() {
+            version = version.max(reactor.imminent_version(now));
+        }
         gateway.set_version(version);
         match reactor.supports_atomic_commit(now).filter(|_| self.atomic_cross_group) {
             Some(true) => gateway.commit_cross_group(),
@@ -177,9 +172,8 @@ impl RespListener {
     }
 
     pub(super) fn publish_client_count(&self, node: &Node) {
-        node.stats[self.core]
-            .clients
-            .store(self.transport.gateway.client_count(), Ordering::Relaxed);
+        let count = self.transport.gateway.client_count();
+        node.stats[self.core].clients.store(count, Ordering::Relaxed);
     }
 
     pub(super) fn other_core_clients(&self, node: &Node) -> usize {

@@ -161,10 +161,8 @@ impl Socket {
     pub(super) fn submit(&mut self, tag: u64, ring: &mut Ring) {
         match self.write_state {
             WriteState::Ready if let Some(bytes) = self.output.pop_front() => {
-                assert!(
-                    self.output.is_empty() && self.output_offset == 0,
-                    "small output is one buffer"
-                );
+                let is_one_buffer = self.output.is_empty() && self.output_offset == 0;
+                assert!(is_one_buffer, "small output is one buffer");
                 ring.send(tag, &self.stream, bytes);
                 self.write_state = WriteState::Submitted;
             }
@@ -224,13 +222,9 @@ impl Socket {
     pub(super) fn detach(mut self, rest: &[u8]) -> Option<Detached> {
         assert_eq!((self.read_state, self.write_state), (ReadState::Unwatched, WriteState::Ready));
         self.flush().ok().filter(|()| self.unsent_bytes == 0)?;
-        Some(Detached {
-            stream: self.stream,
-            address: self.address,
-            buffered_input: AlignedBuf::copy_of(rest),
-            tls: self.tls,
-            fd_permit: self.fd_permit,
-        })
+        let Self { stream, address, tls, fd_permit, .. } = self;
+        let buffered_input = AlignedBuf::copy_of(rest);
+        Some(Detached { stream, address, buffered_input, tls, fd_permit })
     }
 
     /// Whether input may be processed now. Unsent output does not pause Redis clients, whose gateway applies backpressure.
@@ -347,10 +341,9 @@ impl Socket {
 
     /// Returns the unsent bytes if the socket is not writable, and 0 otherwise.
     pub(super) const fn blocked_bytes(&self) -> usize {
-        if matches!(self.write_state, WriteState::Blocked | WriteState::AwaitingWritable) {
-            self.unsent_bytes
-        } else {
-            0
+        match self.write_state {
+            WriteState::Blocked | WriteState::AwaitingWritable => self.unsent_bytes,
+            WriteState::Ready | WriteState::Submitted => 0,
         }
     }
 
@@ -369,7 +362,7 @@ impl Socket {
         self.unsent_bytes += bytes.len();
         match self.output.back_mut() {
             Some(last) if last.len() + bytes.len() <= RING_SEND_MAX => {
-                last.extend_from_slice(&bytes)
+                last.extend_from_slice(&bytes);
             }
             _ => self.output.push_back(bytes),
         }

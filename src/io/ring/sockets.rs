@@ -82,11 +82,8 @@ impl Sockets {
         let entry = self.entries.get_mut(token.index()).filter(|entry| entry.token == token)?;
         let socket = entry.socket.as_mut()?;
         if !std::mem::replace(&mut entry.is_dirty, true) {
-            let list = if socket.role.is_client() {
-                &mut self.dirty_clients
-            } else {
-                &mut self.dirty_peers
-            };
+            let is_client = socket.role.is_client();
+            let list = if is_client { &mut self.dirty_clients } else { &mut self.dirty_peers };
             list.push(token);
         }
         Some(socket)
@@ -142,9 +139,8 @@ impl Sockets {
 
     /// Returns the client socket with the most buffered bytes, and that byte count.
     pub(super) fn heaviest_client(&self) -> Option<(Token, usize)> {
-        self.clients()
-            .map(|(token, socket)| (token, socket.memory_bytes()))
-            .max_by_key(|&(_, held)| held)
+        let usage = self.clients().map(|(token, socket)| (token, socket.memory_bytes()));
+        usage.max_by_key(|&(_, held)| held)
     }
 
     pub(super) fn matching_tokens(&self, wanted: impl Fn(&Socket) -> bool) -> Vec<Token> {

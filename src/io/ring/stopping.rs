@@ -50,9 +50,8 @@ impl Core {
         self.serve_delayed_requests();
         // Keep ticks frequent, because they drive the shutdown when there are no other events.
         self.ticks.mark_busy();
-        if self.now.since(std::mem::replace(&mut self.stop_progress.last_turn_at, self.now))
-            >= TURN_GAP_MAX
-        {
+        let last_turn_at = std::mem::replace(&mut self.stop_progress.last_turn_at, self.now);
+        if self.now.since(last_turn_at) >= TURN_GAP_MAX {
             self.stop_progress.last_activity = self.now;
         }
         if self.stop_progress.handover_began_at.is_none() {

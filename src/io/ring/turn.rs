@@ -112,10 +112,10 @@ impl Core {
         while let Some((caller, name, address)) = self.dialler.poll() {
             self.dial(caller, &name, address);
         }
-        if let Some(map) = self.map_writer.as_mut().and_then(|keeper| keeper.poll(self.now)) {
+        if let Some(map) = self.map_writer.as_mut().and_then(|writer| writer.poll(self.now)) {
             self.step(Input::MapWritten { epoch: map.epoch });
         }
-        if let Some(users) = self.users_writer.as_mut().and_then(|keeper| keeper.poll(self.now)) {
+        if let Some(users) = self.users_writer.as_mut().and_then(|writer| writer.poll(self.now)) {
             self.step(Input::UsersWritten { version: users.version });
         }
         while let Some(query) = self.queries.as_ref().and_then(Queries::poll) {
@@ -263,12 +263,9 @@ impl Core {
         {
             self.reactor.record_cpu_wait(wait);
         }
-        if self.purge_policy.is_period_over(self.now)
-            && self.purge_policy.is_due(
-                self.now,
-                self.metrics.busy_time(),
-                self.reactor.held_bytes(),
-            )
+        let policy = &mut self.purge_policy;
+        if policy.is_period_over(self.now)
+            && policy.is_due(self.now, self.metrics.busy_time(), self.reactor.held_bytes())
         {
             allocator::purge();
         }
@@ -300,15 +297,15 @@ impl Core {
     fn receive_messages(&mut self) {
         for from in 0..self.mesh.core_count() {
             for _ in 0..MESSAGES_PER_TURN {
-                let Some(letter) = self.mesh.receive(from) else { break };
+                let Some(message) = self.mesh.receive(from) else { break };
                 let from = CoreId(u16::try_from(from).expect("cores are numbered by u16"));
-                self.handle_message(from, letter);
+                self.handle_message(from, message);
             }
         }
     }
 
-    fn handle_message(&mut self, from: CoreId, letter: MeshMessage) {
-        match letter {
+    fn handle_message(&mut self, from: CoreId, message: MeshMessage) {
+        match message {
             MeshMessage::ToReactor(message) => self.step(Input::CoreMessage { from, message }),
             MeshMessage::ClientSocket(handed, credentials) => {
                 self.adopt_client(handed, credentials.as_deref());

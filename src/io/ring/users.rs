@@ -1,4 +1,4 @@
-//! Connects a core's access control (`Guard`) to its reactor, its clients and the user table editor.
+//! Connects a core's access control (`Acl`) to its reactor, its clients and the user table editor.
 
 use std::net::SocketAddr;
 
@@ -49,15 +49,12 @@ impl Core {
 
     /// Whether other hosts can use this node without a password.
     pub(super) fn is_unprotected(&self) -> bool {
-        let (guard, config) = (self.auth.acl.borrow(), &self.node.config);
-        let listeners = config
-            .resp
-            .iter()
-            .flat_map(RespConfig::all_listeners)
-            .map(|(listener, _)| listener.addr);
+        let (acl, config) = (self.auth.acl.borrow(), &self.node.config);
+        let listeners = config.resp.iter().flat_map(RespConfig::all_listeners);
+        let listeners = listeners.map(|(listener, _)| listener.addr);
         let mut addresses = listeners.chain([config.client_addr]).chain(config.admin_addr);
-        guard.needs_no_password()
-            && !guard.login_policy().protected_mode
+        acl.needs_no_password()
+            && !acl.login_policy().protected_mode
             && addresses.any(|it| !it.ip().is_loopback())
     }
 
@@ -73,10 +70,10 @@ impl Core {
 
     /// Warns once if the node was started with a password that the cluster's users do not have.
     fn warn_of_ignored_password(&mut self) {
-        let guard = self.auth.acl.borrow();
-        if guard.users_freshness() == Freshness::Current
+        let acl = self.auth.acl.borrow();
+        if acl.users_freshness() == Freshness::Current
             && !std::mem::replace(&mut self.auth.has_compared_password, true)
-            && guard.ignores_first_password()
+            && acl.ignores_first_password()
         {
             let UnappliedSetting { setting, reason } = UnappliedSetting::password();
             tracing::warn!(setting, "the configured password is ignored: {reason}");
@@ -86,8 +83,8 @@ impl Core {
     /// Warns of stored settings that cannot be used. Earlier releases stored whatever `POST /users`
     /// was given.
     fn warn_of_invalid_settings(&mut self) {
-        let guard = self.auth.acl.borrow();
-        let users = guard.users();
+        let acl = self.auth.acl.borrow();
+        let users = acl.users();
         if std::mem::replace(&mut self.auth.checked_version, users.version()) == users.version() {
             return;
         }
@@ -107,16 +104,12 @@ impl Core {
         from: SocketAddr,
         context: &'static str,
     ) -> Result<Login, LoginError> {
-        let (mut guard, parts) = (self.auth.acl.borrow_mut(), credentials.map(Credentials::parts));
-        let login = guard.handshake(parts, from.ip(), self.now);
+        let (mut acl, parts) = (self.auth.acl.borrow_mut(), credentials.map(Credentials::parts));
+        let login = acl.handshake(parts, from.ip(), self.now);
         if let (Err(LoginError::Invalid), Some((user, _))) = (&login, parts) {
-            let event = Event {
-                reason: DenialReason::Auth,
-                context,
-                object: b"AUTH".to_vec(),
-                user: user.to_vec(),
-            };
-            guard.log.add(event, format!("addr={from}"), self.now);
+            let (object, user) = (b"AUTH".to_vec(), user.to_vec());
+            let event = Event { reason: DenialReason::Auth, context, object, user };
+            acl.log.add(event, format!("addr={from}"), self.now);
         }
         login
     }
@@ -179,12 +172,8 @@ impl Core {
     }
 
     pub(super) fn users_edited(&mut self, ticket: u64, answer: EditAnswer) {
-        self.resp
-            .as_mut()
-            .expect("it has asked")
-            .transport
-            .gateway
-            .users_edited(ticket, answer, self.now);
+        let listener = self.resp.as_mut().expect("it has asked");
+        listener.transport.gateway.users_edited(ticket, answer, self.now);
     }
 
     /// Reports to the shard master which user is about to change `group`.
@@ -206,10 +195,8 @@ impl Core {
                 self.pump_editor();
             }
             (AdminOutcome::Group(Err(_)), Some((group, author))) => {
-                self.ask_master(
-                    NO_TICKET,
-                    MasterRequest::Attribute { group, author, is_withdrawn: true },
-                );
+                let request = MasterRequest::Attribute { group, author, is_withdrawn: true };
+                self.ask_master(NO_TICKET, request);
             }
             _ => {}
         }

@@ -77,15 +77,9 @@ impl Reporter {
         let progress = Arc::new(Progress::new(cores));
         let (phase_sender, inbox) = channel();
         let started_at = clock.now();
-        let teller = ReporterThread {
-            node,
-            phase: Phase::Loading { is_single_node: false },
-            progress: progress.clone(),
-            started_at,
-            clock,
-        };
-        let tell = move || teller.run(ports, &inbox);
-        threads::spawn("starting", tell)?;
+        let phase = Phase::Loading { is_single_node: false };
+        let thread = ReporterThread { node, phase, progress: progress.clone(), started_at, clock };
+        threads::spawn("starting", move || thread.run(ports, &inbox))?;
         Ok(Self { progress, started_at, clock, phase_sender })
     }
 
@@ -320,13 +314,13 @@ fn is_request_complete(request: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::io::Write;
 
     use super::*;
 
-    fn send_request(listener: &TcpListener, request: &str) -> String {
-        let mut stream = TcpStream::connect(listener.local_addr().expect("bound")).expect("taken");
+    pub(crate) fn send_request(address: std::net::SocketAddr, request: &str) -> String {
+        let mut stream = TcpStream::connect(address).expect("taken");
         stream.write_all(request.as_bytes()).expect("taken");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("text");
@@ -337,24 +331,23 @@ mod tests {
     fn a_node_that_recovers_is_alive_and_not_ready() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         listener.set_nonblocking(true).expect("possible");
+        let address = listener.local_addr().expect("bound");
         let admin = Some(listener.try_clone().expect("descriptors are left"));
         let ports = Ports { admin, resp: Vec::new(), security: Security::default() };
         let starting = Reporter::spawn(NodeId(1), 2, Clock::start(), ports).expect("a thread");
         starting.progress.add_expected(3_000_000);
         starting.progress.advance(1_000_000);
         starting.progress.core_loaded();
-        let request = |path: &str| {
-            send_request(&listener, &format!("GET {path} HTTP/1.1\r\nhost: n\r\n\r\n"))
-        };
+        let request =
+            |path: &str| send_request(address, &format!("GET {path} HTTP/1.1\r\nhost: n\r\n\r\n"));
         assert!(request("/livez").starts_with("HTTP/1.1 200 OK\r\n"));
         let ready = request("/readyz");
         assert!(ready.starts_with("HTTP/1.1 503 "), "{ready}");
         assert!(ready.contains("recovering: 1 of 2 cores, 1 of 3 MB"), "{ready}");
-        let head = send_request(&listener, "HEAD /livez HTTP/1.1\r\nhost: n\r\n\r\n");
+        let head = send_request(address, "HEAD /livez HTTP/1.1\r\nhost: n\r\n\r\n");
         assert!(head.starts_with("HTTP/1.1 200 OK\r\n") && head.ends_with("\r\n\r\n"), "{head}");
-        assert!(send_request(&listener, "\r\n\r\n").starts_with("HTTP/1.1 503 "));
-        let post =
-            send_request(&listener, "POST /placement HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}");
+        assert!(send_request(address, "\r\n\r\n").starts_with("HTTP/1.1 503 "));
+        let post = send_request(address, "POST /placement HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}");
         assert!(post.contains("recovering: 1 of 2 cores"), "{post}");
     }
 

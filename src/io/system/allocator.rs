@@ -83,10 +83,8 @@ mod tests {
     #[test]
     fn words_are_aligned_without_padding() {
         for size in [8, 48, 80, 1_280, 20 << 10] {
-            assert_eq!(
-                allocate(size, MIN_ALIGN).map(|it| (it.0 % MIN_ALIGN, it.1)),
-                [(0, size); 9]
-            );
+            let blocks = allocate(size, MIN_ALIGN);
+            assert_eq!(blocks.map(|it| (it.0 % MIN_ALIGN, it.1)), [(0, size); 9]);
         }
     }
 

@@ -1,6 +1,6 @@
-//! The threads that read and write a core's log when `check_io_uring` is unavailable.
+//! The threads that read and write a core's log when `io_uring` is unavailable.
 //!
-//! They perform the same operations on the same open files as `check_io_uring` would, so completed writes are equally durable.
+//! They perform the same operations on the same open files as `io_uring` would, so completed writes are equally durable.
 
 use std::io;
 use std::os::unix::fs::FileExt;

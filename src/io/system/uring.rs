@@ -80,13 +80,9 @@ impl Uring {
     pub(super) fn new(entries: u32, wanted: Features) -> io::Result<Self> {
         let plain = IoUring::builder().setup_cqsize(4 * entries).clone();
         let deferring = || {
-            plain
-                .clone()
-                .setup_single_issuer()
-                .setup_defer_taskrun()
-                .setup_taskrun_flag()
-                .build(entries)
-                .ok()
+            let mut builder = plain.clone();
+            builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
+            builder.build(entries).ok()
         };
         let (queues, defer_taskrun): (IoUring, _) =
             match wanted.defer_taskrun.then(deferring).flatten() {
@@ -145,10 +141,8 @@ impl Uring {
     pub(super) fn send(&mut self, tag: u64, socket: impl AsFd, bytes: Vec<u8>) {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let entry = opcode::Send::new(Fd(socket.as_fd().as_raw_fd()), bytes.as_ptr(), length);
-        self.push_with_buffer(
-            entry.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build(),
-            PendingOperation::Send(tag, bytes),
-        );
+        let entry = entry.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build();
+        self.push_with_buffer(entry, PendingOperation::Send(tag, bytes));
         self.inline_completions += 1;
     }
 
@@ -244,21 +238,17 @@ impl Uring {
                 OP_READABLE => completions.push(Completion::Readable(tag)),
                 OP_WRITABLE => completions.push(Completion::Writable(tag)),
                 OP_RECEIVE => {
-                    on_receive(tag, &entry, buffers.as_ref().expect("it was used"), completions)
+                    on_receive(tag, &entry, buffers.as_ref().expect("it was used"), completions);
                 }
                 OP_WITH_BUFFER => {
                     let place = usize::try_from(tag).expect("it was a place");
                     free_indexes.push(place);
-                    completions.push(
-                        match in_flight[place].take().expect("an operation completes once") {
-                            PendingOperation::Send(tag, bytes) => {
-                                Completion::Sent(tag, bytes, result_of(&entry))
-                            }
-                            PendingOperation::FileIo(transfer) => {
-                                Completion::FileIoDone(transfer, result_of(&entry))
-                            }
-                        },
-                    );
+                    let operation = in_flight[place].take().expect("an operation completes once");
+                    let result = result_of(&entry);
+                    completions.push(match operation {
+                        PendingOperation::Send(tag, bytes) => Completion::Sent(tag, bytes, result),
+                        PendingOperation::FileIo(io) => Completion::FileIoDone(io, result),
+                    });
                 }
                 OP_WAKE => completions.push(Completion::WakeFailed(tag)),
                 _ => {}
@@ -304,13 +294,10 @@ fn on_receive(
         completions.push(Completion::Received(tag, buffer));
     }
     if !cqueue::more(entry.flags()) {
+        let is_transient =
+            |code| matches!(code, libc::ENOBUFS | libc::ECANCELED | libc::EAGAIN | libc::EINTR);
         completions.push(match result {
-            Err(error)
-                if !matches!(
-                    error.raw_os_error(),
-                    Some(libc::ENOBUFS | libc::ECANCELED | libc::EAGAIN | libc::EINTR)
-                ) =>
-            {
+            Err(error) if !error.raw_os_error().is_some_and(is_transient) => {
                 Completion::ReceiveFailed(tag, error)
             }
             // Fall back to a normal read, which finds the end of stream or the bytes that got no buffer.

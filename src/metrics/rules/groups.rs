@@ -246,10 +246,8 @@ fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
     let check = |GroupInfo { id, members, .. }: &GroupInfo| {
         let down: Vec<_> = members.iter().copied().filter(is_down).collect();
         let is_lost = 2 * down.len() >= members.len() && !down.iter().all(is_expected);
-        with_subject(
-            id,
-            is_lost.then(|| format!("{id} has no majority without {}", short_list(&down))),
-        )
+        let message = || format!("{id} has no majority without {}", short_list(&down));
+        with_subject(id, is_lost.then(message))
     };
     // A group that owns no slots may still store slots that are migrating away.
     let owners = report.map.owning_groups();
@@ -302,10 +300,8 @@ fn check_catching_up(report: &NodeReport) -> Violations {
     let (groups, entries): (Vec<_>, Vec<_>) = behind.map(|it| (it.group, it.catching_up)).unzip();
     let (node, entries) = (report.node, entries.iter().sum::<u64>());
     let message = || {
-        format!(
-            "{node} is recovering: {entries} log entries left to apply in {}",
-            short_list(&groups)
-        )
+        let groups = short_list(&groups);
+        format!("{node} is recovering: {entries} log entries left to apply in {groups}")
     };
     Vec::from_iter(with_subject(node, (entries > 0).then(message)))
 }
@@ -317,10 +313,8 @@ fn check_version_change(report: &NodeReport) -> Violations {
     let version = report.version_at_hand;
     let check = |it: &GroupStatus| {
         let waits = is_new && it.leader.is_some() && it.group.lane() == 0 && it.version < version.0;
-        with_subject(
-            it.group,
-            waits.then(|| format!("group {} is changing to version {version}", it.group)),
-        )
+        let message = || format!("group {} is changing to version {version}", it.group);
+        with_subject(it.group, waits.then(message))
     };
     report.replicas().filter_map(check).collect()
 }
@@ -332,10 +326,8 @@ fn frequent_elections(facts: &RuleInput<'_>) -> Violations {
         let before =
             facts.last_minute.from.report.replica(now.group).filter(|it| it.leader.is_some())?;
         let (group, terms) = (now.group, now.term.0.saturating_sub(before.term.0));
-        with_subject(
-            group,
-            (terms >= 5).then(|| format!("{group} had {terms} elections in the last minute")),
-        )
+        let message = || format!("{group} had {terms} elections in the last minute");
+        with_subject(group, (terms >= 5).then(message))
     };
     facts.report.replicas().filter_map(check).collect()
 }
@@ -347,11 +339,8 @@ fn check_member_change(led: &LedGroup<'_>) -> Violations {
     let changes = voters != led.target_members || !outgoing.is_empty() || !voters_next.is_empty();
     let next = if voters_next.is_empty() { led.target_members } else { voters_next };
     let message = || {
-        format!(
-            "{group} is changing its members from {} to {}",
-            short_list(&voters),
-            short_list(next)
-        )
+        let (from, to) = (short_list(&voters), short_list(next));
+        format!("{group} is changing its members from {from} to {to}")
     };
     Vec::from_iter(with_subject(group, changes.then(message)))
 }
@@ -374,9 +363,8 @@ fn check_members(led: &LedGroup<'_>, check: fn(&MemberProgress) -> Option<String
     led.members.replicas.iter().filter_map(describe).collect()
 }
 
-fn migration_message(
-    &GroupStatus { group, arriving, leaving, .. }: &GroupStatus,
-) -> Option<String> {
+fn migration_message(replica: &GroupStatus) -> Option<String> {
+    let &GroupStatus { group, arriving, leaving, .. } = replica;
     (arriving + leaving > 0)
         .then(|| format!("{group} has {arriving} slots to receive and {leaving} to give up"))
 }

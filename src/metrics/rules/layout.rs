@@ -38,9 +38,8 @@ fn check_consolidation(report: &NodeReport) -> Violations {
     let gathers = report.awaits_gathering || has_begun && report.needed_replicas().any(moves);
     // Report only an empty node as unready, so that a node with keys keeps serving its clients.
     let waits = gathers && report.replicas().all(|it| it.keys == 0);
-    with_subject(META, waits.then(|| "the new cluster is gathering its slots".to_owned()))
-        .into_iter()
-        .collect()
+    let message = || "the new cluster is gathering its slots".to_owned();
+    Vec::from_iter(with_subject(META, waits.then(message)))
 }
 
 fn check_cross_group_load(

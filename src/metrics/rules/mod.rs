@@ -252,10 +252,8 @@ impl Rule {
     }
 
     fn findings(&self, found: impl IntoIterator<Item = (String, String)>) -> Vec<Finding> {
-        found
-            .into_iter()
-            .map(|(subject, message)| Finding { rule: self.name, subject, message })
-            .collect()
+        let finding = |(subject, message)| Finding { rule: self.name, subject, message };
+        found.into_iter().map(finding).collect()
     }
 }
 
@@ -305,17 +303,12 @@ fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
     // Until the shard master responds, the policy's replica count is unknown, so assume the minimum.
     let has_policy =
         report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().has_policy());
-    let wanted = report
-        .outlook
-        .as_ref()
-        .map_or(if has_policy { 1 } else { REPLICAS }, |it| it.policy.replicas.into());
+    let default = if has_policy { 1 } else { REPLICAS };
+    let wanted = report.outlook.as_ref().map_or(default, |it| it.policy.replicas.into());
     let replicas = wanted.min(report.map.nodes.len() - report.map.draining.len());
     report.led_groups().filter_map(move |(members, _)| {
-        Some(LedGroup {
-            members,
-            target_members: &report.map.group(members.group)?.members,
-            replicas,
-        })
+        let target_members = &report.map.group(members.group)?.members;
+        Some(LedGroup { members, target_members, replicas })
     })
 }
 

@@ -148,10 +148,8 @@ pub const NODE_REMOVED: Rule = Rule {
     condition: "The node runs although it was removed from the cluster",
     remedy: "Stop it and remove it from `--admin-addr` and the scrape targets.",
     check: Check::Readiness(|it| {
-        Vec::from_iter(with_subject(
-            it.node,
-            it.removed.then(|| format!("{} {REMOVED_MESSAGE}", it.node)),
-        ))
+        let message = || format!("{} {REMOVED_MESSAGE}", it.node);
+        Vec::from_iter(with_subject(it.node, it.removed.then(message)))
     }),
 };
 
@@ -255,11 +253,8 @@ pub(crate) fn check_redis_modes<'a>(
         modes.entry(mode).or_default().push(node);
     }
     let odd = modes.values().min_by_key(|nodes| nodes.len()).filter(|_| modes.len() > 1)?;
-    let parts: Vec<_> = modes
-        .iter()
-        .rev()
-        .map(|(mode, nodes)| format!("{mode} by {}", short_list(nodes)))
-        .collect();
+    let parts = modes.iter().rev().map(|(mode, nodes)| format!("{mode} by {}", short_list(nodes)));
+    let parts: Vec<_> = parts.collect();
     let message = format!("Redis commands are {} but {}", parts[0], parts[1..].join(" and "));
     Some(REDIS_MODES_DIFFER.problem(reporter, &odd[0].to_string(), &message))
 }

@@ -75,7 +75,6 @@ pub(super) const RULES: &[Rule] = &[
 ];
 
 fn certificate_seconds_left(facts: &RuleInput<'_>) -> Option<u64> {
-    Some(
-        facts.report.security.certificate_expires_at?.saturating_sub(facts.wall_time.0 / 1_000_000),
-    )
+    let expires_at = facts.report.security.certificate_expires_at?;
+    Some(expires_at.saturating_sub(facts.wall_time.0 / 1_000_000))
 }

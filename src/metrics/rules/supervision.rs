@@ -34,12 +34,8 @@ pub(super) const RULES: &[Rule] = &[
         remedy: "Run `sunstar ctl plan --resume`.",
         check: Check::Cluster(|facts| {
             check_master_status(facts, |_, it| {
-                Vec::from_iter(with_subject(
-                    "",
-                    it.policy
-                        .is_paused
-                        .then(|| "the cluster repairs and balances nothing".to_owned()),
-                ))
+                let message = || "the cluster repairs and balances nothing".to_owned();
+                Vec::from_iter(with_subject("", it.policy.is_paused.then(message)))
             })
         }),
     },
@@ -52,11 +48,8 @@ pub(super) const RULES: &[Rule] = &[
         remedy: "When its maintenance is over, run `sunstar ctl back`.",
         check: Check::Cluster(|facts| {
             check_master_status(facts, |_, it| {
-                it.policy
-                    .away
-                    .iter()
-                    .map(|node| (node.to_string(), format!("{node} is marked as away")))
-                    .collect()
+                let away = it.policy.away.iter();
+                away.map(|node| (node.to_string(), format!("{node} is marked as away"))).collect()
             })
         }),
     },

@@ -16,11 +16,8 @@ const GENERATED_MARKER: &str = "The rest is generated";
 fn the_manual_lists_every_metric_and_rule() {
     let mut text = String::new();
     for (title, families) in SECTIONS {
-        text.extend([
-            "\n## ",
-            title,
-            "\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n",
-        ]);
+        let table_head = "\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n";
+        text.extend(["\n## ", title, table_head]);
         text.extend(families.iter().map(metric_row));
     }
     text.push_str("\n## Health rules\n\nSee [Monitoring](monitoring.md#health-rules) for how they are applied.\n\n");
@@ -31,10 +28,8 @@ fn the_manual_lists_every_metric_and_rule() {
 
 #[test]
 fn alert_file_matches_the_rules() {
-    assert_generated(
-        "tools/monitoring/alerts.yml",
-        &rules::all().filter_map(prometheus_alert).collect::<String>(),
-    );
+    let alerts: String = rules::all().filter_map(prometheus_alert).collect();
+    assert_generated("tools/monitoring/alerts.yml", &alerts);
 }
 
 #[test]
@@ -46,10 +41,8 @@ fn the_dashboard_uses_only_metrics_that_exist() {
     let used: Vec<_> = words.filter(|word| word.starts_with("sunstar_")).collect();
     assert!(used.len() > 20);
     for name in used {
-        assert!(
-            known.contains(name.trim_end_matches("_bucket").trim_end_matches("_count")),
-            "{name}"
-        );
+        let family = name.trim_end_matches("_bucket").trim_end_matches("_count");
+        assert!(known.contains(family), "{name}");
     }
 }
 

@@ -25,11 +25,9 @@ fn cross_group_load_triggers_advice_to_use_fewer_groups() {
 fn idle_cpus_are_spare_only_within_the_quota() {
     let spare = |cpu_quota| {
         let (cpu_time, idle_time) = (Micros::from_secs(3), Micros::from_secs(20));
-        let [from, to] = &[
-            HostStats::default(),
-            HostStats { cpu_time, cpu_quota, idle_time, ..HostStats::default() },
-        ]
-        .map(|host| Sample::new(healthy_report(), host));
+        let later = HostStats { cpu_time, cpu_quota, idle_time, ..HostStats::default() };
+        let [from, to] =
+            &[HostStats::default(), later].map(|host| Sample::new(healthy_report(), host));
         node_load(&SampleSpan { from, to, length: Micros::from_secs(2) }).spare_cpu
     };
     assert_eq!([spare(None), spare(Some(2))], [10_000_000, 500_000]);

@@ -38,23 +38,12 @@ fn healthy_report() -> NodeReport {
     let mut core = CoreReport::default();
     core.status.memory_max = 1_000;
     let version = ClusterVersion::NEWEST.0;
-    core.status.groups.push(GroupStatus {
-        group,
-        leader: Some(node),
-        version,
-        ..GroupStatus::default()
-    });
-    let replicas = voters
-        .iter()
-        .map(|&node| MemberProgress { node, up: true, ..MemberProgress::default() })
-        .collect();
-    core.meters.led_groups.push(GroupMembers {
-        group,
-        leader: node,
-        voters,
-        replicas,
-        ..GroupMembers::default()
-    });
+    let status = GroupStatus { group, leader: Some(node), version, ..GroupStatus::default() };
+    core.status.groups.push(status);
+    let progress = |&node| MemberProgress { node, up: true, ..MemberProgress::default() };
+    let replicas = voters.iter().map(progress).collect();
+    let members = GroupMembers { group, leader: node, voters, replicas, ..GroupMembers::default() };
+    core.meters.led_groups.push(members);
     NodeReport {
         node,
         cluster: "7".to_owned(),

@@ -54,10 +54,8 @@ fn rates_sum_despite_clock_skew_and_down_nodes_add_only_history() {
 fn the_leader_with_the_highest_term_is_shown() {
     let mut newer = busy_digest(1);
     (newer.groups[0].leader, newer.groups[0].term) = (NodeId(2), Term(9));
-    let overview = overview_json(
-        busy_digest(1),
-        vec![(peer(2), newer.encode()), (peer(3), busy_digest(1).encode())],
-    );
+    let peers = vec![(peer(2), newer.encode()), (peer(3), busy_digest(1).encode())];
+    let overview = overview_json(busy_digest(1), peers);
     assert_eq!(overview["groups"][1]["led"]["leader"], 2);
 }
 
@@ -75,13 +73,11 @@ fn unserved_keys_are_counted_from_surviving_replicas() {
         });
         digests.pop().unwrap()
     };
-    assert_eq!(
-        unserved(survivor(), vec![down(2, leader.clone()), down(3, idle())]),
-        json!({
-            "groups": [1], "slots": 16_384, "keys": 90, "uncounted": [],
-            "text": "16384 of 16384 slots with about 90 keys are not served (g1)",
-        })
-    );
+    let expected = json!({
+        "groups": [1], "slots": 16_384, "keys": 90, "uncounted": [],
+        "text": "16384 of 16384 slots with about 90 keys are not served (g1)",
+    });
+    assert_eq!(unserved(survivor(), vec![down(2, leader.clone()), down(3, idle())]), expected);
     assert_eq!(unserved(idle(), vec![down(2, leader.clone()), down(3, idle())])["keys"], 70);
     assert_eq!(unserved(idle(), vec![down(2, idle()), down(3, idle())])["uncounted"], json!([1]));
     let up = |node, digest: Digest| (peer(node), digest.encode());
@@ -158,8 +154,6 @@ fn redis_mode_check_ignores_down_nodes_and_unknown_modes() {
 #[test]
 fn removed_node_is_not_reported_as_down() {
     assert_eq!(busy_digest(5).problems[0].subject, "n3");
-    assert_eq!(
-        overview_json(busy_digest(5), vec![(peer(2), busy_digest(5).encode())])["problems"],
-        json!([])
-    );
+    let overview = overview_json(busy_digest(5), vec![(peer(2), busy_digest(5).encode())]);
+    assert_eq!(overview["problems"], json!([]));
 }

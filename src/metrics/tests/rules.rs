@@ -19,7 +19,7 @@ fn first_replica(sample: &mut Sample) -> &mut GroupStatus {
 fn rules_trigger_at_their_thresholds() {
     type SampleMutator = fn(&mut Sample, u64, u64);
     let expires: SampleMutator = |it, _, seconds| {
-        it.report.security.certificate_expires_at = Some(START_UNIX_SECS + seconds)
+        it.report.security.certificate_expires_at = Some(START_UNIX_SECS + seconds);
     };
     let cases: [(&str, u64, u64, SampleMutator); 21] = [
         ("client_port_unreachable", 9, 2, |it, _, node| {
@@ -32,10 +32,8 @@ fn rules_trigger_at_their_thresholds() {
             (it.report.uptime_s, first_replica(it).leader) = (uptime_s, None);
         }),
         ("majority_down", 0, 1, |it, _, met| {
-            it.report
-                .peers
-                .iter_mut()
-                .for_each(|peer| (peer.up, peer.incarnation.0) = (false, met));
+            let peers = it.report.peers.iter_mut();
+            peers.for_each(|peer| (peer.up, peer.incarnation.0) = (false, met));
             first_replica(it).leader = None;
         }),
         ("memory_full", 0, 1, |it, _, flag| it.report.cores[0].status.memory_full = flag == 1),
@@ -198,10 +196,8 @@ fn a_pending_upgrade_names_the_nodes_that_hold_it_up() {
         problem.map(|it| it.message.clone()).unwrap_or_default()
     };
     assert!(said(5, (false, None)).ends_with("; the upgrade cannot finish with n3 down"));
-    assert_eq!(
-        said(5, (true, Some(5))),
-        format!("n1 uses cluster version 5 and supports {newest}")
-    );
+    let expected = format!("n1 uses cluster version 5 and supports {newest}");
+    assert_eq!(said(5, (true, Some(5))), expected);
     for used in [5, newest] {
         assert!(said(used, (true, Some(4))).contains("of n3 is older than the cluster"));
     }

@@ -2,18 +2,16 @@ use sunstar_base::NodeId;
 
 use super::*;
 
-fn test_config(data_dir: &Path) -> NodeConfig {
-    NodeConfig { data_dir: data_dir.join("deep/data"), ..NodeConfig::default() }
-}
-
-fn temp_dir() -> tempfile::TempDir {
-    tempfile::tempdir().expect("a temporary directory")
+/// Returns a temporary directory, and a configuration whose data directory will be created inside it.
+fn temp_config() -> (tempfile::TempDir, NodeConfig) {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let data_dir = directory.path().join("deep/data");
+    (directory, NodeConfig { data_dir, ..NodeConfig::default() })
 }
 
 #[test]
 fn directory_is_formatted_once_and_recognized_on_reopen() {
-    let directory = temp_dir();
-    let config = test_config(directory.path());
+    let (_directory, config) = temp_config();
     let first = DataDir::open(&config).expect("a first start");
     assert!(first.newly_formatted);
     assert!(first.layout().core_dir(1).is_dir());
@@ -27,8 +25,7 @@ fn directory_is_formatted_once_and_recognized_on_reopen() {
 
 #[test]
 fn a_directory_in_use_is_refused() {
-    let directory = temp_dir();
-    let config = test_config(directory.path());
+    let (_directory, config) = temp_config();
     let held = DataDir::open(&config).expect("a first start");
     assert!(matches!(DataDir::open(&config), Err(DataDirError::Locked { .. })));
     assert!(matches!(DataDir::check(&config), Err(DataDirError::Locked { .. })));
@@ -38,47 +35,40 @@ fn a_directory_in_use_is_refused() {
 
 #[test]
 fn foreign_directory_is_rejected_naming_the_mismatch() {
-    let directory = temp_dir();
-    let ours = test_config(directory.path());
+    let (_directory, ours) = temp_config();
     DataDir::open(&ours).expect("a first start");
     let open = |change: &dyn Fn(&mut NodeConfig)| {
         let mut config = ours.clone();
         change(&mut config);
         DataDir::open(&config).expect_err("it differs")
     };
+    let error = open(&|config| config.cluster = ClusterId(8));
+    assert!(matches!(error, DataDirError::OtherCluster { found: 7, expected: 8, .. }));
+    let error = open(&|config| config.node = NodeId(2));
+    assert!(matches!(error, DataDirError::OtherNode { found: NodeId(1), expected: NodeId(2), .. }));
+    let error = open(&|config| config.initial_groups = 3);
     assert!(matches!(
-        open(&|config| config.cluster = ClusterId(8)),
-        DataDirError::OtherCluster { found: 7, expected: 8, .. }
-    ));
-    assert!(matches!(
-        open(&|config| config.node = NodeId(2)),
-        DataDirError::OtherNode { found: NodeId(1), expected: NodeId(2), .. }
-    ));
-    assert!(matches!(
-        open(&|config| config.initial_groups = 3),
+        error,
         DataDirError::SettingChanged { setting: "--groups", found: 2, expected: 3, .. }
     ));
-    assert!(matches!(
-        open(&|config| config.initial_groups = 0),
-        DataDirError::JoinOnInitialNode { .. }
-    ));
+    let error = open(&|config| config.initial_groups = 0);
+    assert!(matches!(error, DataDirError::JoinOnInitialNode { .. }));
 }
 
 #[test]
 fn error_explains_how_to_restart_a_joined_node() {
-    let directory = temp_dir();
-    let joined = NodeConfig { initial_groups: 0, ..test_config(directory.path()) };
+    let (_directory, config) = temp_config();
+    let joined = NodeConfig { initial_groups: 0, ..config.clone() };
     drop(DataDir::open(&joined).expect("it joins"));
     drop(DataDir::open(&joined).expect("it starts again"));
-    let error = DataDir::open(&test_config(directory.path())).expect_err("as if it had not");
+    let error = DataDir::open(&config).expect_err("as if it had not");
     assert!(matches!(error, DataDirError::NotInitialNode { .. }));
     assert!(error.to_string().contains("--join"), "{error}");
 }
 
 #[test]
 fn an_interrupted_formatting_is_done_again() {
-    let directory = temp_dir();
-    let config = test_config(directory.path());
+    let (_directory, config) = temp_config();
     create_directory(&config.data_dir.join("core-0")).expect("created");
     fs::write(config.data_dir.join("superblock.tmp"), b"half").expect("written");
     assert!(DataDir::open(&config).expect("a first start still").newly_formatted);
@@ -86,8 +76,7 @@ fn an_interrupted_formatting_is_done_again() {
 
 #[test]
 fn log_without_a_superblock_is_an_error_not_a_first_start() {
-    let directory = temp_dir();
-    let config = test_config(directory.path());
+    let (_directory, config) = temp_config();
     DataDir::open(&config).expect("a first start");
     fs::write(config.data_dir.join("core-0/segment-0.log"), b"").expect("written");
     let superblock = config.data_dir.join(SUPERBLOCK_FILE);

@@ -1,8 +1,10 @@
 use sunstar_base::{Bytes, Index, NodeId, Term, WallTime};
-use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
+use sunstar_placement::{GroupInfo, ShardMap};
 use sunstar_wal::{BLOCK, EntryRecord, HardStateRecord, LossRecord, SnapshotMark};
 
 use super::*;
+use crate::config::node_info;
+use crate::disk::tests::file_names;
 
 const GROUPS: u32 = 7;
 /// Groups in the shard map that have no log records, one on each of two cores.
@@ -50,17 +52,15 @@ fn sample_groups() -> Groups {
     (1..=GROUPS).map(group).collect()
 }
 
-/// A data directory of `smp` cores that hold `groups()`, and a snapshot of each but the last.
+/// A data directory of `smp` cores that hold `sample_groups()`, and a snapshot of each but the last.
 fn populated_dir(smp: usize) -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let config = test_config(directory.path(), smp);
     let data_dir = DataDir::open(&config).expect("a first start");
     let layout = data_dir.layout();
-    let mut homes: Vec<_> = (0..config.core_count())
-        .map(|core| {
-            NewCoreDir::empty(layout.core_dir(core), data_dir.superblock().log_config(CoreId(core)))
-        })
-        .collect();
+    let superblock = data_dir.superblock();
+    let empty = |id| NewCoreDir::empty(layout.core_dir(id), superblock.log_config(CoreId(id)));
+    let mut homes: Vec<_> = (0..config.core_count()).map(empty).collect();
     for (group, found) in sample_groups() {
         let home = &mut homes[usize::from(ShardMap::home_core(group, config.core_count()).0)];
         home.groups.insert(group, found);
@@ -84,12 +84,9 @@ fn read_contents(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
     for core in (0..data_dir.core_count()).map(CoreId) {
         let found = read_core(data_dir, core, &Progress::default()).expect("undamaged");
         groups.extend(found.groups);
-        snapshots.extend(
-            found
-                .snapshots
-                .into_iter()
-                .map(|(group, path, _)| (group, fs::read_to_string(path).expect("there"))),
-        );
+        for (group, path, _) in found.snapshots {
+            snapshots.insert(group, fs::read_to_string(path).expect("there"));
+        }
     }
     (groups, snapshots)
 }
@@ -97,8 +94,7 @@ fn read_contents(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
 /// Starts with `smp` cores, and asserts that all data was migrated and no stale files remain.
 fn start_and_verify(directory: &Path, smp: usize) {
     let config = test_config(directory, smp);
-    let opened = DataDir::open(&config).expect("ours");
-    let data_dir = migrate(&config, opened, &Progress::default()).expect("done");
+    let data_dir = open_and_migrate(&config).expect("done");
     assert_eq!(usize::from(data_dir.core_count()), smp);
     let snapshots = (1..GROUPS).map(|group| (GroupId(group), format!("g{group} 100")));
     assert_eq!(read_contents(&data_dir), (sample_groups(), snapshots.collect()));
@@ -111,21 +107,15 @@ fn start_and_verify(directory: &Path, smp: usize) {
     }
     expected.sort();
     assert_eq!(file_names(&config.data_dir), expected);
-    assert_eq!(
-        file_names(&layout.root()).iter().filter(|name| name.starts_with("core-")).count(),
-        smp
-    );
+    let names = file_names(&layout.root());
+    assert_eq!(names.iter().filter(|name| name.starts_with("core-")).count(), smp);
     drop(data_dir);
     let again = DataDir::open(&config).expect("ours");
     assert!(layout_matches(&config, &again), "both slots say so");
 }
 
-fn file_names(directory: &Path) -> Vec<String> {
-    let entries = fs::read_dir(directory).expect("listed");
-    let mut names: Vec<_> =
-        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-    names.sort();
-    names
+fn open_and_migrate(config: &NodeConfig) -> Result<DataDir, LoadError> {
+    migrate(config, DataDir::open(config).expect("ours"), &Progress::default())
 }
 
 #[test]
@@ -141,8 +131,7 @@ fn groups_survive_a_change_of_segment_size() {
     let directory = populated_dir(2);
     let mut config = test_config(directory.path(), 2);
     config.segment_bytes *= 2;
-    let data_dir = migrate(&config, DataDir::open(&config).expect("ours"), &Progress::default())
-        .expect("done");
+    let data_dir = open_and_migrate(&config).expect("done");
     assert_eq!((data_dir.segment_bytes(), data_dir.core_count()), (2 * SEGMENT_BYTES, 2));
     assert_eq!(read_contents(&data_dir).0, sample_groups());
     drop(data_dir);
@@ -156,6 +145,7 @@ fn migrate_partially(directory: &Path, steps: usize) -> bool {
     let rehoming =
         LayoutMigration::plan(&config, &data_dir, &Progress::default()).expect("undamaged");
     let before = data_dir.layout();
+    let old = before.core_dir(0).with_extension("old");
     let torn = |home: &NewCoreDir| {
         let mut files = file_names(&home.directory);
         let last = home.directory.join(files.pop().expect("it has a log"));
@@ -177,16 +167,11 @@ fn migrate_partially(directory: &Path, steps: usize) -> bool {
             home.write(&Progress::default()).expect("written");
         }));
     }
-    plan.push(Box::new(|| rehoming.switch_superblock(&mut data_dir).expect("switched")));
+    plan.push(Box::new(|| data_dir.switch_superblock(rehoming.superblock).expect("switched")));
     plan.push(Box::new(|| renamed(0)));
     plan.push(Box::new(|| renamed(1)));
-    plan.push(Box::new(|| {
-        let old = before.core_dir(0).with_extension("old");
-        fs::remove_file(old.join("segment-0.log")).expect("removed");
-    }));
-    plan.push(Box::new(|| {
-        fs::remove_dir_all(before.core_dir(0).with_extension("old")).expect("removed");
-    }));
+    plan.push(Box::new(|| fs::remove_file(old.join("segment-0.log")).expect("removed")));
+    plan.push(Box::new(|| fs::remove_dir_all(&old).expect("removed")));
     plan.iter_mut().take(steps).for_each(|step| step());
     steps < plan.len()
 }
@@ -211,8 +196,7 @@ fn insufficient_disk_space_changes_nothing() {
     let directory = populated_dir(2);
     let mut large = test_config(directory.path(), 3);
     large.segment_bytes = 1 << 50;
-    let error = migrate(&large, DataDir::open(&large).expect("ours"), &Progress::default())
-        .expect_err("no disk is so large");
+    let error = open_and_migrate(&large).expect_err("no disk is so large");
     let said = error.to_string();
     assert!(said.contains("--smp 2") && said.contains("make room"), "{said}");
     start_and_verify(directory.path(), 2);
@@ -226,14 +210,18 @@ fn flip_log_bit(directory: &Path, position: usize) {
     fs::write(&path, &bytes).expect("written");
 }
 
+fn migrate_with_unreadable_batch(directory: &Path, config: &NodeConfig) -> Groups {
+    (2 * BLOCK..2 * BLOCK + 20).for_each(|position| flip_log_bit(directory, position));
+    read_contents(&open_and_migrate(config).expect("done")).0
+}
+
 #[test]
 fn unreadable_log_is_not_migrated() {
     let directory = populated_dir(2);
     let in_the_header = 20;
     flip_log_bit(directory.path(), in_the_header);
     let config = test_config(directory.path(), 3);
-    let error = migrate(&config, DataDir::open(&config).expect("ours"), &Progress::default())
-        .expect_err("damaged");
+    let error = open_and_migrate(&config).expect_err("damaged");
     assert!(error.to_string().starts_with("core c1: the log in"), "{error}");
     flip_log_bit(directory.path(), in_the_header);
     start_and_verify(directory.path(), 3);
@@ -266,17 +254,10 @@ fn data_loss_markers_carry_over_to_the_new_log() {
 fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
     let directory = populated_dir(2);
     let config = test_config(directory.path(), 3);
-    let damaged = 2 * BLOCK;
-    (damaged..damaged + 20).for_each(|position| flip_log_bit(directory.path(), position));
-    let data_dir = DataDir::open(&config).expect("ours");
-    let data_dir = migrate(&config, data_dir, &Progress::default()).expect("done");
-    let (after, _) = read_contents(&data_dir);
+    let after = migrate_with_unreadable_batch(directory.path(), &config);
     let kind = |group| after.get(&group).map(RecoveredGroup::loss_kind);
-    assert_eq!(
-        UNLOGGED_GROUPS.map(kind),
-        [None, Some(Some(LossRecord::VOTES))],
-        "core 1 had the second"
-    );
+    let kinds = UNLOGGED_GROUPS.map(kind);
+    assert_eq!(kinds, [None, Some(Some(LossRecord::VOTES))], "core 1 had the second");
     for group in (1..=GROUPS).map(GroupId) {
         assert!(group.0 % 2 == 1 || kind(group) == Some(None), "{group} is another core's");
     }
@@ -291,23 +272,14 @@ fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
     let (me, other) = (config.node, NodeId(2));
     let mut parts = config.shard_map.to_parts();
     parts.epoch = 5;
-    let addresses = ("127.0.0.1:3".to_owned(), "127.0.0.1:4".to_owned());
-    parts.nodes.push(NodeInfo {
-        id: other,
-        client_address: addresses.0,
-        peer_address: addresses.1,
-    });
+    parts.nodes.push(node_info(other.0, "127.0.0.1:3", "127.0.0.1:4"));
     let info = parts.groups.iter_mut().find(|info| info.id == moved_away).expect("the last");
     (info.members, info.preferred_leader) = (vec![other], other);
     let born_elsewhere = GroupInfo::new(to_come, vec![other], me, 3);
     parts.groups.push(GroupInfo { members: vec![me], ..born_elsewhere });
     config.shard_map = ShardMap::from_parts(parts).expect("sound");
 
-    let damaged = 2 * BLOCK;
-    (damaged..damaged + 20).for_each(|position| flip_log_bit(directory.path(), position));
-    let data_dir = DataDir::open(&config).expect("ours");
-    let data_dir = migrate(&config, data_dir, &Progress::default()).expect("done");
-    let (after, _) = read_contents(&data_dir);
+    let after = migrate_with_unreadable_batch(directory.path(), &config);
     let judged = |group| after.get(&group).map(|found| (found.loss_kind(), found.retired));
     let votes = Some(LossRecord::VOTES);
     assert_eq!(judged(moved_away), Some((votes, false)), "it may have it still");
@@ -326,9 +298,7 @@ fn legacy_layout_is_rejected_only_if_it_has_lanes() {
     let mut with_lanes = config.clone();
     let mut parts = config.shard_map.to_parts();
     let (me, other) = (config.node, NodeId(2));
-    let addresses = ("127.0.0.1:3".to_owned(), "127.0.0.1:4".to_owned());
-    let (client_address, peer_address) = addresses;
-    parts.nodes.push(NodeInfo { id: other, client_address, peer_address });
+    parts.nodes.push(node_info(other.0, "127.0.0.1:3", "127.0.0.1:4"));
     let group = GroupId(GROUPS + 3);
     for (lane, leader) in [(0, me), (1, other)] {
         parts.groups.push(GroupInfo::new(group.with_lane(lane), vec![me, other], leader, 1));

@@ -116,11 +116,8 @@ mod tests {
     fn a_slow_disk_draws_a_warning_and_a_very_slow_one_a_longer_timeout() {
         let with = |p99_us| {
             let sample = WriteStats { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
-            check_speed(
-                &DiskProfile { durable_writes: [sample; 3] },
-                WritePath::Direct,
-                Micros::from_secs(1),
-            )
+            let profile = DiskProfile { durable_writes: [sample; 3] };
+            check_speed(&profile, WritePath::Direct, Micros::from_secs(1))
         };
         assert_eq!((with(900).grade, with(20_000).grade), (Grade::Ok, Grade::Warn));
         assert!(with(2).message.contains("ignores syncs"));

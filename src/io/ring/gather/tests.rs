@@ -12,20 +12,21 @@ struct Results {
 /// Simulates two seconds and measures the last one. Clients start 130 µs apart, and wait `pause(client, now)` after
 /// each reply.
 fn simulate(clients: usize, round_time: u64, mut pause: impl FnMut(usize, Time) -> u64) -> Results {
-    let (mut gather, mut outcome) = (RequestBatcher::new(), Results::default());
-    let mut habits: Vec<RequestPattern> = (0..clients).map(|_| RequestPattern::default()).collect();
+    let (mut batcher, mut outcome) = (RequestBatcher::new(), Results::default());
+    let mut patterns: Vec<RequestPattern> =
+        (0..clients).map(|_| RequestPattern::default()).collect();
     let mut asks: Vec<Time> = (1..=clients as u64).map(|client| Time(client * 130)).collect();
     let mut answers = vec![Time(0); clients];
     let mut now = Time(1);
     while now < Time(2_000_000) {
         let mut served = Vec::new();
         for client in (0..clients).filter(|&client| asks[client] == now) {
-            if !gather.delay(now, client, &mut habits[client], b"SET") {
+            if !batcher.delay(now, client, &mut patterns[client], b"SET") {
                 served.push(client);
             }
         }
-        if gather.try_start_round(now) {
-            gather.delayed_requests().drain(|client, _| served.push(client));
+        if batcher.try_start_round(now) {
+            batcher.delayed_requests().drain(|client, _| served.push(client));
         }
         outcome.requests += served.len();
         outcome.rounds += served.len().min(1);
@@ -34,21 +35,15 @@ fn simulate(clients: usize, round_time: u64, mut pause: impl FnMut(usize, Time) 
             answers[client] = now + Micros(round_time);
         }
         for client in (0..clients).filter(|&client| answers[client] == now) {
-            gather.record_reply(now, &mut habits[client]);
+            batcher.record_reply(now, &mut patterns[client]);
             asks[client] = now + Micros(pause(client, now));
         }
         if now < Time(1_000_000) {
             outcome = Results::default();
         }
-        let timeout = gather.wait_hint(now).map(|wait| now + wait.timeout.max(Micros(1)));
-        now = asks
-            .iter()
-            .chain(&answers)
-            .copied()
-            .filter(|&at| at > now)
-            .chain(timeout)
-            .min()
-            .unwrap();
+        let timeout = batcher.wait_hint(now).map(|wait| now + wait.timeout.max(Micros(1)));
+        let events = asks.iter().chain(&answers).copied();
+        now = events.filter(|&at| at > now).chain(timeout).min().unwrap();
     }
     assert!(outcome.requests > 100, "{outcome:?}");
     outcome
@@ -73,9 +68,8 @@ fn multiplexing_client_needs_fewer_rounds_and_stays_busy() {
 
 #[test]
 fn no_delay_for_single_or_pausing_clients_or_slow_rounds() {
-    for (clients, round_time, pause) in
-        [(1, 400, 20), (3, 400, 450), (50, 400, 40_000), (4, 5_000, 20)]
-    {
+    let cases = [(1, 400, 20), (3, 400, 450), (50, 400, 40_000), (4, 5_000, 20)];
+    for (clients, round_time, pause) in cases {
         let mut random = fastrand::Rng::with_seed(1);
         let outcome = simulate(clients, round_time, |_, _| random.u64(pause..2 * pause));
         assert_eq!(outcome.delay_max, Micros(0), "{clients} clients");

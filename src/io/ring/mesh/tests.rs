@@ -10,16 +10,17 @@ fn wakers(cores: usize) -> Arc<[CoreWaker]> {
     (0..cores).map(|_| CoreWaker::new().expect("descriptors are left")).collect()
 }
 
-fn test_ring() -> Ring {
-    Ring::for_test(Features::ALL)
+fn two_cores() -> (Mesh, Mesh, Ring) {
+    let mut meshes = connect_cores(&wakers(2));
+    (meshes.remove(0), meshes.remove(0), Ring::for_test(Features::ALL))
 }
 
 fn numbered_message(ticket: u64) -> MeshMessage {
     MeshMessage::StatusRequest { ticket, detail: sunstar_admin::Detail::None }
 }
 
-fn message_number(letter: &MeshMessage) -> u64 {
-    match letter {
+fn message_number(message: &MeshMessage) -> u64 {
+    match message {
         MeshMessage::StatusRequest { ticket, .. } => *ticket,
         _ => panic!("another letter"),
     }
@@ -27,55 +28,51 @@ fn message_number(letter: &MeshMessage) -> u64 {
 
 #[test]
 fn messages_stay_ordered_when_the_ring_is_full() {
-    let (sleepers, mut ring) = (wakers(2), test_ring());
-    let mut meshes = connect_cores(&sleepers);
-    let (mut receiver, mut sender) = (meshes.pop().expect("two"), meshes.pop().expect("two"));
+    let (mut sender, mut receiver, mut ring) = two_cores();
     let total = 10 * ring_capacity(2) as u64;
     for ticket in 0..total {
         sender.send(CoreId(1), numbered_message(ticket));
     }
     for expected in 0..total {
         sender.flush(&mut ring);
-        let letter = receiver.receive(0).expect("nothing is lost");
-        assert_eq!(message_number(&letter), expected);
+        let message = receiver.receive(0).expect("nothing is lost");
+        assert_eq!(message_number(&message), expected);
     }
     assert!(receiver.receive(0).is_none());
 }
 
 #[test]
 fn only_sleeping_cores_are_woken_and_only_once() {
-    let (sleepers, mut ring) = (wakers(2), test_ring());
-    let mut meshes = connect_cores(&sleepers);
-    let (mut receiver, mut sender) = (meshes.pop().expect("two"), meshes.pop().expect("two"));
+    let (mut sender, mut receiver, mut ring) = two_cores();
     sender.send(CoreId(1), numbered_message(1));
     sender.flush(&mut ring);
-    assert!(!sleepers[1].eventfd.reset(), "it is awake");
+    assert!(!receiver.wakers[1].eventfd.reset(), "it is awake");
     assert!(!receiver.prepare_to_sleep(), "a letter waits");
     receiver.receive(0).expect("sent");
     receiver.mark_awake();
     assert!(receiver.prepare_to_sleep(), "nothing is there");
     sender.send(CoreId(1), numbered_message(2));
     sender.send(CoreId(1), numbered_message(3));
-    assert!(!sleepers[1].eventfd.reset(), "not before the turn's end");
+    assert!(!receiver.wakers[1].eventfd.reset(), "not before the turn's end");
     sender.flush(&mut ring);
-    assert!(sleepers[1].eventfd.reset());
+    assert!(receiver.wakers[1].eventfd.reset());
     sender.send(CoreId(1), numbered_message(4));
     sender.flush(&mut ring);
-    assert!(!sleepers[1].eventfd.reset(), "it was rung already");
+    assert!(!receiver.wakers[1].eventfd.reset(), "it was rung already");
 }
 
 #[test]
 fn sleeping_core_never_misses_a_message() {
     // `None` selects epoll. Cores can have different backends if locked memory runs out.
-    let open = |messages: Option<bool>| match messages {
-        Some(messages) => Ring::for_test(Features { msg_ring: messages, ..Features::ALL }),
+    let open = |msg_ring: Option<bool>| match msg_ring {
+        Some(msg_ring) => Ring::for_test(Features { msg_ring, ..Features::ALL }),
         None => Ring::epoll().unwrap(),
     };
-    for messages in [[Some(false); 2], [Some(true); 2], [None; 2], [None, Some(true)]] {
+    for msg_ring in [[Some(false); 2], [Some(true); 2], [None; 2], [None, Some(true)]] {
         let sleepers = wakers(2);
         thread::scope(|scope| {
-            for (mesh, messages) in connect_cores(&sleepers).into_iter().zip(messages) {
-                scope.spawn(move || exchange_messages(mesh, open(messages)));
+            for (mesh, msg_ring) in connect_cores(&sleepers).into_iter().zip(msg_ring) {
+                scope.spawn(move || exchange_messages(mesh, open(msg_ring)));
             }
         });
     }
@@ -91,10 +88,7 @@ fn exchange_messages(mut mesh: Mesh, mut ring: Ring) {
         mesh.send(CoreId(other), numbered_message(ticket));
         mesh.flush(&mut ring);
         while mesh.prepare_to_sleep() {
-            ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(3_600) });
-            let mut completions = Vec::new();
-            ring.take_completions(&mut completions);
-            if !completions.is_empty() {
+            if !ring.wait_for_completions(Micros::from_secs(3_600)).is_empty() {
                 assert!(bell.reset());
                 assert!(mesh.wakers.iter().any(|it| it.ring_fd.get().is_none()));
                 ring.watch(0, &bell, Interest::Readable);
@@ -108,9 +102,7 @@ fn exchange_messages(mut mesh: Mesh, mut ring: Ring) {
 
 #[test]
 fn clients_frames_are_refused_when_too_many_bytes_wait() {
-    let (sleepers, mut ring) = (wakers(2), test_ring());
-    let mut meshes = connect_cores(&sleepers);
-    let (mut receiver, mut sender) = (meshes.pop().expect("two"), meshes.pop().expect("two"));
+    let (mut sender, mut receiver, mut ring) = two_cores();
     let connection = ConnectionId(1);
     let mut frame = AlignedBuf::new();
     frame.resize(CLIENT_FRAME_BODY_MAX);

@@ -24,11 +24,8 @@ fn on_every_backend(test: impl Fn(Harness)) {
     let features = [(false, false), (true, false), (false, true), (true, true)];
     for ring in features.into_iter().map_while(open).chain([Ring::epoll().unwrap()]) {
         println!("{} {:?}", ring.backend(), ring.features());
-        test(Harness {
-            ring,
-            sockets: Sockets::default(),
-            listener: TcpListener::bind("127.0.0.1:0").unwrap(),
-        });
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        test(Harness { ring, sockets: Sockets::default(), listener });
     }
 }
 
@@ -47,10 +44,7 @@ impl Harness {
     fn turn(&mut self) {
         self.sockets.submit_to_nodes(&mut self.ring);
         self.sockets.submit_to_clients(&mut self.ring);
-        self.ring.wait(WaitParams { min_events: 1, timeout: Micros(100) });
-        let mut completions = Vec::new();
-        self.ring.take_completions(&mut completions);
-        for completion in completions {
+        for completion in self.ring.wait_for_completions(Micros(100)) {
             match completion {
                 Completion::Received(tag, buffer) => {
                     self.sockets.append_input(Token(tag), &buffer);
@@ -63,7 +57,7 @@ impl Harness {
                     socket.append_input(&bytes);
                 }
                 Completion::ReceiveFailed(tag, error) => {
-                    self.socket(Token(tag)).end_input(error.into())
+                    self.socket(Token(tag)).end_input(error.into());
                 }
                 Completion::Sent(tag, bytes, result) => {
                     _ = self.socket(Token(tag)).complete_send(bytes, result).unwrap();
@@ -231,10 +225,8 @@ fn detached_socket_keeps_bytes_read_after_the_handshake() {
         other.write_all(b"two").unwrap();
         table.turn();
         let token = table.sockets.insert(handed, Role::Client).unwrap();
-        assert_eq!(
-            [table.wait_for_input(token).unwrap(), table.wait_for_input(token).unwrap()],
-            [b"one", b"two"]
-        );
+        let inputs = [table.wait_for_input(token).unwrap(), table.wait_for_input(token).unwrap()];
+        assert_eq!(inputs, [b"one", b"two"]);
     });
 }
 
@@ -243,10 +235,8 @@ fn connecting_to_a_closed_port_fails() {
     on_every_backend(|mut table| {
         // Connect to a client socket's ephemeral port, on which nothing listens.
         let (_, other) = table.accept(Role::Client);
-        let token = table
-            .sockets
-            .connect(other.local_addr().unwrap(), None, Role::Calling, |_| true)
-            .unwrap();
+        let address = other.local_addr().unwrap();
+        let token = table.sockets.connect(address, None, Role::Calling, |_| true).unwrap();
         assert!(table.wait_for_input(token).is_err());
     });
 }

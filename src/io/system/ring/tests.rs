@@ -17,6 +17,14 @@ impl Ring {
         Self::io_uring(8, wanted).or_else(|_| Self::epoll()).unwrap()
     }
 
+    /// Waits up to `timeout` for an event, and returns all completions.
+    pub(crate) fn wait_for_completions(&mut self, timeout: Micros) -> Vec<Completion> {
+        self.wait(WaitParams { min_events: 1, timeout });
+        let mut completions = Vec::new();
+        self.take_completions(&mut completions);
+        completions
+    }
+
     fn next_completions(&mut self) -> Vec<Completion> {
         while !self.wait(WaitParams { min_events: 1, timeout: Micros(300) }) {}
         let mut completions = Vec::new();
