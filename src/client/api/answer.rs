@@ -1,7 +1,7 @@
 //! Owned command results, which the drivers return to their callers.
 
 use super::command::CommandError;
-use super::outcome::{Doubt, Effect, Outcome, Place, Rejection};
+use super::outcome::{Applied, Doubt, Effect, Outcome, Place, Rejection};
 use super::reply::Reply;
 
 /// The answer to an executed command.
@@ -50,12 +50,9 @@ impl Answer {
     /// If the command was not, or not certainly, executed.
     pub fn of(outcome: Outcome<'_>) -> Result<Self, ClientError> {
         match outcome {
-            Outcome::Applied(applied) => Ok(Self {
-                effect: applied.effect,
-                number: applied.number,
-                value: applied.value.to_vec(),
-                place: applied.place,
-            }),
+            Outcome::Applied(Applied { effect, number, value, place }) => {
+                Ok(Self { effect, number, value: value.to_vec(), place })
+            }
             Outcome::Rejected(reason) => Err(ClientError::Rejected(reason)),
             Outcome::Unknown(doubt) => Err(ClientError::Unknown(doubt)),
         }

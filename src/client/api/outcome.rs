@@ -148,14 +148,8 @@ impl Rejection {
     /// Whether the group could not be reached, or could not serve, until the command's deadline.
     #[doc(hidden)]
     pub const fn is_outage(self) -> bool {
-        matches!(
-            self,
-            Self::Unreachable
-                | Self::NoLeader
-                | Self::SlotMoving
-                | Self::TimedOut
-                | Self::Overloaded
-        )
+        use Rejection::{NoLeader, Overloaded, SlotMoving, TimedOut, Unreachable};
+        matches!(self, Unreachable | NoLeader | SlotMoving | TimedOut | Overloaded)
     }
 }
 

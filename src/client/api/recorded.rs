@@ -1,7 +1,7 @@
 //! Converts commands and outcomes into history records for consistency checking.
 
 use sunstar_base::Time;
-use sunstar_history as history;
+use sunstar_history::{self as history, Operation, Status};
 
 use super::command::Command;
 use super::outcome::{Applied, Completion, Effect, Evidence, Outcome, Place, Rejection};
@@ -16,19 +16,19 @@ impl Command<'_> {
         history::Begun { client, key, operation, invoked }
     }
 
-    fn history_operation(&self) -> history::Operation {
+    fn history_operation(&self) -> Operation {
         match *self {
-            Self::Get { .. } => history::Operation::Get,
-            Self::Put { value, .. } => history::Operation::Put { value: value.to_vec() },
-            Self::Append { value, .. } => history::Operation::Append { value: value.to_vec() },
-            Self::Delete { .. } => history::Operation::Delete,
-            Self::CompareAndSet { expected, value, .. } => history::Operation::CompareAndSet {
+            Self::Get { .. } => Operation::Get,
+            Self::Put { value, .. } => Operation::Put { value: value.to_vec() },
+            Self::Append { value, .. } => Operation::Append { value: value.to_vec() },
+            Self::Delete { .. } => Operation::Delete,
+            Self::CompareAndSet { expected, value, .. } => Operation::CompareAndSet {
                 expected: expected.map(<[u8]>::to_vec),
                 value: value.to_vec(),
             },
-            Self::Increment { delta, .. } => history::Operation::Increment { delta },
+            Self::Increment { delta, .. } => Operation::Increment { delta },
             Self::Compare { expected, .. } => {
-                history::Operation::Compare { expected: expected.map(<[u8]>::to_vec) }
+                Operation::Compare { expected: expected.map(<[u8]>::to_vec) }
             }
             Self::Call { .. } | Self::CallSlot { .. } => panic!("a call is recorded in no history"),
         }
@@ -72,15 +72,13 @@ fn history_outcome(outcome: &Outcome<'_>, place: Place, is_read: bool) -> histor
     };
     match *outcome {
         Outcome::Applied(Applied { effect, number, value, .. }) => match effect {
-            Effect::Done => answer(history::Status::Done, number, is_read.then(|| value.to_vec())),
-            Effect::NotFound => answer(history::Status::NotFound, number, None),
-            Effect::CompareFailed => answer(history::Status::CompareFailed, number, None),
+            Effect::Done => answer(Status::Done, number, is_read.then(|| value.to_vec())),
+            Effect::NotFound => answer(Status::NotFound, number, None),
+            Effect::CompareFailed => answer(Status::CompareFailed, number, None),
         },
-        Outcome::Rejected(Rejection::NotANumber) => answer(history::Status::NotANumber, 0, None),
-        Outcome::Rejected(Rejection::Overflow) => answer(history::Status::Overflow, 0, None),
-        Outcome::Rejected(Rejection::ValueTooLarge) => {
-            answer(history::Status::ValueTooLarge, 0, None)
-        }
+        Outcome::Rejected(Rejection::NotANumber) => answer(Status::NotANumber, 0, None),
+        Outcome::Rejected(Rejection::Overflow) => answer(Status::Overflow, 0, None),
+        Outcome::Rejected(Rejection::ValueTooLarge) => answer(Status::ValueTooLarge, 0, None),
         Outcome::Rejected(reason) => history::Outcome::Rejected { reason: reason.to_string() },
         Outcome::Unknown(doubt) => history::Outcome::Unknown { reason: doubt.to_string() },
     }
@@ -129,7 +127,7 @@ mod tests {
     fn value_errors_are_answers_but_unexecuted_commands_are_not() {
         let increment = Command::Increment { key: b"k", delta: 1 };
         let refused = history_record(increment, Outcome::Rejected(Rejection::Overflow));
-        assert_eq!(refused.answer().expect("executed").status, history::Status::Overflow);
+        assert_eq!(refused.answer().expect("executed").status, Status::Overflow);
         let rejected = history_record(increment, Outcome::Rejected(Rejection::DiskFull));
         assert_eq!(rejected.answer(), None);
         assert!(!rejected.is_open());

@@ -130,15 +130,8 @@ pub(super) fn decode_all(frame: &SealedRequest, callers: &[Caller], strays: &mut
         };
     let fields = operations.map(|operation| {
         let Operation { kind, flags, key, value, expected, .. } = operation;
-        Fields {
-            kind,
-            flags: flags & !(ORDERED | FLAG_MAY_OVERTAKE),
-            key,
-            value,
-            suffix: None,
-            expected,
-            is_read,
-        }
+        let flags = flags & !(ORDERED | FLAG_MAY_OVERTAKE);
+        Fields { kind, flags, key, value, suffix: None, expected, is_read }
     });
     if atomic {
         strays.push(Unrouted::new(&fields.collect::<Vec<_>>(), callers[0]));

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::stray::Unrouted;
-use crate::api::{Applied, Completion, Effect, Evidence, Outcome};
+use crate::api::{Applied, Completion, Effect, Evidence, Outcome, Rejection};
 
 /// The first of 2^40 tickets (request IDs) reserved for internal requests. Callers count up from 0 or down from the
 /// maximum.
@@ -105,15 +105,13 @@ impl Completions {
             let step = Internal { ticket, outcome, evidence, value: Vec::new(), command: None };
             return self.step_outcomes.push(step);
         }
-        let (starts_buffer, chunked) = (false, false);
-        self.rows.push_back(Entry {
-            ticket,
-            outcome,
-            evidence,
-            range: 0..0,
-            starts_buffer,
-            chunked,
-        });
+        let (range, starts_buffer, chunked) = (0..0, false, false);
+        self.rows.push_back(Entry { ticket, outcome, evidence, range, starts_buffer, chunked });
+    }
+
+    /// Rejects a command that has no session or log position to report.
+    pub(super) fn reject(&mut self, ticket: u64, reason: Rejection) {
+        self.fail(ticket, Outcome::Rejected(reason), Evidence::default());
     }
 
     /// Removes and returns the oldest completion.
@@ -139,11 +137,8 @@ impl Completions {
         };
         let Evidence { session, sequence, place, atomic } = *evidence;
         self.rows.pop_front();
-        Some(Completion {
-            ticket,
-            outcome,
-            evidence: Evidence { session, sequence, place, atomic },
-        })
+        let evidence = Evidence { session, sequence, place, atomic };
+        Some(Completion { ticket, outcome, evidence })
     }
 
     /// Returns the ticket of the oldest completion.
@@ -167,7 +162,6 @@ impl Completions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Rejection;
 
     #[test]
     fn values_stay_with_their_rows() {

@@ -260,9 +260,8 @@ mod tests {
     fn pauses_grow_to_5_ms_and_in_a_persistent_loop_to_50_ms() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut longest = |pauses| (0..1_000).map(|_| random_backoff(pauses, &mut random).0).max();
-        for (pauses, millis) in
-            [(1, 2), (2, 3), (4, 5), (5, 5), (400, 5), (410, 15), (u32::MAX, 50)]
-        {
+        let cases = [(1, 2), (2, 3), (4, 5), (5, 5), (400, 5), (410, 15), (u32::MAX, 50)];
+        for (pauses, millis) in cases {
             let longest = longest(pauses).expect("of a thousand");
             assert!((millis * 990..=millis * 1_000).contains(&longest), "{pauses}: {longest}");
         }

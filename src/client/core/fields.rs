@@ -49,36 +49,28 @@ impl<'a> Command<'a> {
     /// Returns the wire fields. `number` is scratch space for encoding an increment or a slot number.
     pub(crate) fn to_wire(self, number: &'a mut [u8; 8]) -> Fields<'a> {
         let plain = |kind, key, value| {
-            let reads = kind == OperationKind::Get;
-            Fields { kind, flags: 0, key, value, suffix: None, expected: &[], is_read: reads }
+            let is_read = kind == OperationKind::Get;
+            Fields { kind, flags: 0, key, value, suffix: None, expected: &[], is_read }
+        };
+        let comparison = |kind, key, value, expected: Option<&'a [u8]>| {
+            let flags = if expected.is_none() { EXPECT_ABSENT } else { 0 };
+            Fields { flags, expected: expected.unwrap_or(&[]), ..plain(kind, key, value) }
         };
         match self {
             Self::Get { key } => plain(OperationKind::Get, key, &[]),
             Self::Put { key, value } => plain(OperationKind::Put, key, value),
             Self::Append { key, value } => plain(OperationKind::Append, key, value),
             Self::Delete { key } => plain(OperationKind::Delete, key, &[]),
-            Self::CompareAndSet { key, expected, value } => Fields {
-                kind: OperationKind::CompareAndSet,
-                flags: if expected.is_none() { EXPECT_ABSENT } else { 0 },
-                key,
-                value,
-                suffix: None,
-                expected: expected.unwrap_or(&[]),
-                is_read: false,
-            },
-            Self::Increment { key, delta: by } => {
-                *number = by.to_le_bytes();
+            Self::CompareAndSet { key, expected, value } => {
+                comparison(OperationKind::CompareAndSet, key, value, expected)
+            }
+            Self::Increment { key, delta } => {
+                *number = delta.to_le_bytes();
                 plain(OperationKind::Increment, key, number)
             }
-            Self::Compare { key, expected } => Fields {
-                kind: OperationKind::Compare,
-                flags: if expected.is_none() { EXPECT_ABSENT } else { 0 },
-                key,
-                value: &[],
-                suffix: None,
-                expected: expected.unwrap_or(&[]),
-                is_read: false,
-            },
+            Self::Compare { key, expected } => {
+                comparison(OperationKind::Compare, key, &[], expected)
+            }
             Self::Call { key, call, reads } => Fields {
                 is_read: reads,
                 expected: ANY_OWNER,
@@ -181,33 +173,19 @@ pub(crate) struct OwnedWireFields {
     key: Vec<u8>,
     pub(super) value: Vec<u8>,
     expected: Vec<u8>,
-    pub(super) read_only: bool,
+    pub(super) is_read: bool,
 }
 
 impl OwnedWireFields {
     pub(crate) fn from_fields(fields: &Fields<'_>) -> Self {
         let mut value = fields.value.to_vec();
         fields.write_tail(&mut value);
-        Self {
-            kind: fields.kind,
-            flags: fields.flags,
-            key: fields.key.to_vec(),
-            value,
-            expected: fields.expected.to_vec(),
-            read_only: fields.is_read,
-        }
+        let Fields { kind, flags, key, expected, is_read, .. } = *fields;
+        Self { kind, flags, key: key.to_vec(), value, expected: expected.to_vec(), is_read }
     }
 
     pub(crate) fn wire_fields(&self) -> Fields<'_> {
-        let Self { kind, flags, key, value, expected, read_only } = self;
-        Fields {
-            kind: *kind,
-            flags: *flags,
-            key,
-            value,
-            suffix: None,
-            expected,
-            is_read: *read_only,
-        }
+        let Self { kind, flags, ref key, ref value, ref expected, is_read } = *self;
+        Fields { kind, flags, key, value, suffix: None, expected, is_read }
     }
 }

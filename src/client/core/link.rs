@@ -42,7 +42,7 @@ pub(super) struct Link {
     pub(super) map_requested_at: Option<Time>,
     /// Received bytes that do not yet form a complete frame. Starts at a frame boundary.
     pub(super) input: AlignedBuf,
-    /// The frames to send, of which the driver has already written the first `sent` bytes.
+    /// The frames to send, of which the driver has already written the first `written` bytes.
     pub(super) output: Vec<u8>,
     /// The length of the prefix of `output` that has been written.
     pub(super) written: usize,
@@ -106,14 +106,9 @@ impl Link {
         if self.frame_refs.is_none() || batch.write_id.is_some() {
             batch.frame.add_checksums();
         }
+        let (request_id, offset) = (batch.request_id, self.output.len());
         match &mut self.frame_refs {
-            Some(loans) => {
-                loans.push(FrameRef {
-                    channel,
-                    request_id: batch.request_id,
-                    offset: self.output.len(),
-                });
-            }
+            Some(refs) => refs.push(FrameRef { channel, request_id, offset }),
             None => self.output.extend_from_slice(batch.frame.bytes()),
         }
     }
@@ -132,13 +127,9 @@ impl Link {
     /// Discards `count` bytes of output that the driver has written.
     pub(super) fn consume_output(&mut self, count: usize) {
         self.written += count;
-        assert!(
-            self.written <= self.output.len(),
-            "{} sent of {}",
-            self.written,
-            self.output.len()
-        );
-        if self.written == self.output.len() {
+        let queued = self.output.len();
+        assert!(self.written <= queued, "{} sent of {queued}", self.written);
+        if self.written == queued {
             self.output.clear();
             self.written = 0;
         }

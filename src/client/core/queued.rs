@@ -61,10 +61,8 @@ impl LockWaiters {
 
     pub(super) fn insert(&mut self, id: u64, name: [u8; 8], (slot, lock): (Slot, Vec<u8>)) {
         self.by_lock.insert((slot, lock.clone()), id);
-        self.entries.insert(
-            id,
-            LockWaiter { id: name, slot, lock, commands: Vec::new(), renew_at: None, token: None },
-        );
+        let (commands, renew_at, token) = (Vec::new(), None, None);
+        self.entries.insert(id, LockWaiter { id: name, slot, lock, commands, renew_at, token });
     }
 
     pub(super) fn add_command(&mut self, id: u64, command: Unrouted) {

@@ -43,11 +43,7 @@ mod tests {
         ];
         let routing = Routing { ranges, ..Routing::default() };
         let channel = |number| routing.channel_of(Slot::new(number).expect("below SLOT_COUNT"));
-        assert_eq!(channel(0), Some(2));
-        assert_eq!(channel(99), Some(2));
-        assert_eq!(channel(100), Some(0));
-        assert_eq!(channel(101), None);
-        assert_eq!(channel(200), Some(1));
-        assert_eq!(channel(16_383), Some(1));
+        let expected = [Some(2), Some(2), Some(0), None, Some(1), Some(1)];
+        assert_eq!([0, 99, 100, 101, 200, 16_383].map(channel), expected);
     }
 }

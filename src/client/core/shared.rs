@@ -19,7 +19,7 @@ use super::relay::Relay;
 use super::routing::Routing;
 use super::sources::ScriptSources;
 use super::stray::{Caller, Unrouted};
-use crate::api::{Evidence, Options, Outcome};
+use crate::api::{Evidence, Options};
 
 /// The state shared by all per-group channels of one client.
 #[derive(Debug)]
@@ -319,16 +319,6 @@ impl Shared {
         let doubled = backoff_min.0.saturating_mul(1 << failures.min(16));
         let longest = doubled.min(backoff_max.0).max(2);
         Micros(self.random.u64(longest / 2..=longest))
-    }
-
-    pub(super) fn fail_all<'a>(
-        &mut self,
-        callers: impl Iterator<Item = (&'a Caller, Evidence)>,
-        outcome: Outcome<'static>,
-    ) {
-        for (caller, evidence) in callers {
-            self.completions.fail(caller.ticket, outcome, evidence);
-        }
     }
 
     /// Queues the commands of a batch that was never sent for rerouting.

@@ -50,7 +50,7 @@ impl Parked {
 
     /// Marks the parked call as read-only, so that it is sent as a read and bypasses the log.
     pub fn keep_out_of_log(&mut self) {
-        self.0.commands[0].read_only = true;
+        self.0.commands[0].is_read = true;
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) struct Transfers {
 pub(super) struct Transfer {
     /// The caller's ticket for the transfer's first command.
     pub(super) ticket: u64,
-    pub(super) serial: u64,
+    pub(super) submit_order: u64,
     pub(super) kind: CommandKind,
     /// The call to execute. A write frees its body once the upload is complete.
     pub(super) call: LongCall,
@@ -102,7 +102,7 @@ impl Transfers {
 
     pub(super) fn take_queued(&mut self, id: u64) -> Transfer {
         let transfer = self.active.remove(&id).expect("it is queued");
-        self.fetch_queue.remove(&(transfer.serial, id));
+        self.fetch_queue.remove(&(transfer.submit_order, id));
         transfer
     }
 }

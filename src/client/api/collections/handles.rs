@@ -41,9 +41,8 @@ impl<'a> Hash<'a> {
         self,
         fields: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
     ) -> Request<'a, u64> {
-        fields
-            .into_iter()
-            .fold(write("HSET", self.0), |request, (field, value)| request.arg(field).arg(value))
+        let request = write("HSET", self.0);
+        fields.into_iter().fold(request, |request, (field, value)| request.arg(field).arg(value))
     }
 
     /// Sets a field unless it exists, and returns whether it did (`HSETNX`).
@@ -95,11 +94,7 @@ impl<'a> Hash<'a> {
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`HSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Field>)> {
-        read_request("HSCAN", self.0)
-            .number(cursor)
-            .arg("COUNT")
-            .number(count)
-            .with_decoder(decode_pair_page)
+        scan("HSCAN", self.0, cursor, count).with_decoder(decode_pair_page)
     }
 }
 
@@ -124,16 +119,14 @@ impl<'a> List<'a> {
 
     /// Pops an element, waiting up to `timeout` for one (`BLPOP`, `BRPOP`).
     pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Vec<u8>>> {
-        write(end.keyword("BLPOP", "BRPOP"), self.0)
-            .timeout_arg(timeout)
-            .with_decoder(decode_pop_reply)
+        let name = end.keyword("BLPOP", "BRPOP");
+        write(name, self.0).timeout_arg(timeout).with_decoder(decode_pop_reply)
     }
 
     /// Moves an element to a list of the same slot, and returns it (`LMOVE`).
     pub fn move_to(self, from: End, target: Self, to: End) -> Request<'a, Option<Vec<u8>>> {
-        write("LMOVE", self.0)
-            .arg(target.0)
-            .args([from, to].map(|end| end.keyword("LEFT", "RIGHT")))
+        let ends = [from, to].map(|end| end.keyword("LEFT", "RIGHT"));
+        write("LMOVE", self.0).arg(target.0).args(ends)
     }
 
     /// Moves an element to a list in the same slot, waiting up to `timeout` for one (`BLMOVE`).
@@ -144,10 +137,8 @@ impl<'a> List<'a> {
         to: End,
         timeout: Duration,
     ) -> Request<'a, Option<Vec<u8>>> {
-        write("BLMOVE", self.0)
-            .arg(target.0)
-            .args([from, to].map(|end| end.keyword("LEFT", "RIGHT")))
-            .timeout_arg(timeout)
+        let ends = [from, to].map(|end| end.keyword("LEFT", "RIGHT"));
+        write("BLMOVE", self.0).arg(target.0).args(ends).timeout_arg(timeout)
     }
 
     /// Replaces an element; fails if there is none (`LSET`).
@@ -243,7 +234,7 @@ impl<'a> Set<'a> {
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`SSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Vec<u8>>)> {
-        read_request("SSCAN", self.0).number(cursor).arg("COUNT").number(count)
+        scan("SSCAN", self.0, cursor, count)
     }
 }
 
@@ -284,9 +275,8 @@ impl<'a> SortedSet<'a> {
 
     /// Pops a member, waiting up to `timeout` for one (`BZPOPMIN`, `BZPOPMAX`).
     pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Scored>> {
-        write(end.keyword("BZPOPMIN", "BZPOPMAX"), self.0)
-            .timeout_arg(timeout)
-            .with_decoder(decode_pop_reply)
+        let name = end.keyword("BZPOPMIN", "BZPOPMAX");
+        write(name, self.0).timeout_arg(timeout).with_decoder(decode_pop_reply)
     }
 
     /// The score of a member (`ZSCORE`).
@@ -301,10 +291,8 @@ impl<'a> SortedSet<'a> {
 
     /// The members from index `start` to `stop`, inclusive, counted from `end`; -1 is the last (`ZRANGE`, `ZREVRANGE`).
     pub fn range(self, end: End, start: i64, stop: i64) -> Request<'a, Vec<Scored>> {
-        read_request(end.keyword("ZRANGE", "ZREVRANGE"), self.0)
-            .number(start)
-            .number(stop)
-            .arg("WITHSCORES")
+        let name = end.keyword("ZRANGE", "ZREVRANGE");
+        read_request(name, self.0).number(start).number(stop).arg("WITHSCORES")
     }
 
     /// The first `count` members with these scores (`ZRANGEBYSCORE`).
@@ -331,11 +319,7 @@ impl<'a> SortedSet<'a> {
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`ZSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Scored>)> {
-        read_request("ZSCAN", self.0)
-            .number(cursor)
-            .arg("COUNT")
-            .number(count)
-            .with_decoder(decode_pair_page)
+        scan("ZSCAN", self.0, cursor, count).with_decoder(decode_pair_page)
     }
 }
 
@@ -424,4 +408,8 @@ fn score_bounds(scores: &impl RangeBounds<f64>) -> [String; 2] {
         Bound::Excluded(score) => format!("({score}"),
         Bound::Unbounded => open.to_owned(),
     })
+}
+
+fn scan<'a, T: Decode>(name: &str, key: &'a [u8], cursor: u64, count: u32) -> Request<'a, T> {
+    read_request(name, key).number(cursor).arg("COUNT").number(count)
 }

@@ -53,14 +53,8 @@ pub(super) fn request_from_words<'a, T: Decode, const N: usize>(
     words: [&str; N],
     key: &'a [u8],
 ) -> Request<'a, T> {
-    Request {
-        key,
-        call: call_of(words),
-        timeout: None,
-        wait_state: None,
-        read_only: false,
-        decode: T::decode,
-    }
+    let call = call_of(words);
+    Request { key, call, timeout: None, wait_state: None, read_only: false, decode: T::decode }
 }
 
 /// Builds a read-only request whose first argument is `key`.

@@ -59,11 +59,8 @@ impl Attempt {
     pub(crate) fn unwatch_calls(&self) -> impl Iterator<Item = Call> {
         self.watched.iter().filter(|(_, signs)| watches_absent_key(signs)).map(|(&slot, signs)| {
             let pairs = key_version_pairs(signs).flatten();
-            Call {
-                slot,
-                bytes: call_of([&b"UNWATCH"[..]].into_iter().chain(pairs)),
-                read_only: false,
-            }
+            let bytes = call_of([&b"UNWATCH"[..]].into_iter().chain(pairs));
+            Call { slot, bytes, read_only: false }
         })
     }
 }

@@ -30,7 +30,7 @@ pub(crate) type TxnResult = Result<Vec<Reply>, TransactionError>;
 
 #[derive(Debug)]
 pub(crate) struct Commit {
-    mode: Phase,
+    mode: Mode,
     outbox: Outbox,
     /// The `UNWATCH` call for each slot that is known to still watch absent keys for this attempt.
     unwatch_calls: BTreeMap<Slot, Call>,
@@ -38,7 +38,7 @@ pub(crate) struct Commit {
 }
 
 #[derive(Debug)]
-enum Phase {
+enum Mode {
     /// Validates a read-only attempt. Holds the reply expected from each slot if no key has changed.
     ValidatingReads(BTreeMap<Slot, Reply>),
     SingleSlot,
@@ -80,7 +80,7 @@ impl Commit {
             (Ok(_), true) => start_exec(attempt, wall, &mut outbox),
             // A single read is atomic by itself and needs no validation.
             (Ok(_), false) if attempt.read_count > 1 => start_validation(attempt, &mut outbox),
-            _ => Phase::Unwatching,
+            _ => Mode::Unwatching,
         };
         Self { mode, outbox, unwatch_calls, result }
     }
@@ -116,7 +116,7 @@ impl Exchange for Commit {
     fn round(&mut self) -> Option<CallRound> {
         let mut round = std::mem::take(&mut self.outbox.next_round);
         if round.calls.is_empty() {
-            self.mode = Phase::Unwatching;
+            self.mode = Mode::Unwatching;
             round = CallRound::from_calls(std::mem::take(&mut self.unwatch_calls).into_values());
         }
         Some(round).filter(|round| !round.calls.is_empty())
@@ -125,7 +125,7 @@ impl Exchange for Commit {
     fn take(&mut self, slot: Slot, outcome: Result<Answer, ClientError>, now: Time) {
         self.outbox.now = now;
         match &mut self.mode {
-            Phase::ValidatingReads(unchanged) => {
+            Mode::ValidatingReads(unchanged) => {
                 if !matches!(outcome, Err(ClientError::Rejected(_))) {
                     self.unwatch_calls.remove(&slot);
                 }
@@ -135,18 +135,18 @@ impl Exchange for Commit {
                     Err(error) => self.result = Err(error),
                 }
             }
-            Phase::SingleSlot => self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into)),
-            Phase::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
+            Mode::SingleSlot => self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into)),
+            Mode::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
                 phases.pending_probes.remove(&slot);
                 // Aborting on a failed probe is safe: the coordinator's first step is answered, and its second is not
                 // sent yet.
                 if let Some(error) = outcome.err().filter(|it| is_outage(it) && !phases.has_result)
                 {
-                    (self.mode, self.outbox.next_round) = (Phase::Unwatching, CallRound::default());
+                    (self.mode, self.outbox.next_round) = (Mode::Unwatching, CallRound::default());
                     self.result = Err(error.into());
                 }
             }
-            Phase::TwoPhase(phases) => {
+            Mode::TwoPhase(phases) => {
                 let outcome = step_outcome(outcome);
                 if let Some(told) = phases.coordinator.take(slot, outcome, &mut self.outbox) {
                     phases.has_result = true;
@@ -154,12 +154,12 @@ impl Exchange for Commit {
                 }
             }
             // A failed `UNWATCH` is ignored, because the server drops the watch after a day anyway.
-            Phase::Unwatching => {}
+            Mode::Unwatching => {}
         }
     }
 }
 
-fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Phase {
+fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Mode {
     let mut call = exec_head(attempt.watched.values().flat_map(key_version_pairs));
     for queued in &attempt.queued_calls {
         push_argument(&mut call, queued);
@@ -168,7 +168,7 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Phas
     let slots: Vec<_> = attempt.slots.into_iter().collect();
     if let [slot] = slots[..] {
         outbox.send(Micros(0), slot, call);
-        return Phase::SingleSlot;
+        return Mode::SingleSlot;
     }
     let how = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
     let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox);
@@ -184,7 +184,7 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Phas
             outbox.next_round.calls.push(Call { slot, bytes, read_only: true });
         }
     }
-    Phase::TwoPhase(Box::new(TwoPhaseCommit { coordinator, pending_probes, has_result: false }))
+    Mode::TwoPhase(Box::new(TwoPhaseCommit { coordinator, pending_probes, has_result: false }))
 }
 
 const fn is_outage(error: &ClientError) -> bool {
@@ -194,7 +194,7 @@ const fn is_outage(error: &ClientError) -> bool {
     )
 }
 
-fn start_validation(attempt: Attempt, outbox: &mut Outbox) -> Phase {
+fn start_validation(attempt: Attempt, outbox: &mut Outbox) -> Mode {
     let mut unchanged = BTreeMap::new();
     for (slot, signs) in attempt.watched {
         // `VERSION` needs no log entry, but does not report the watch marks of absent keys.
@@ -209,7 +209,7 @@ fn start_validation(attempt: Attempt, outbox: &mut Outbox) -> Phase {
         outbox.next_round.calls.push(Call { slot, bytes, read_only });
         unchanged.insert(slot, Reply::Array(reply));
     }
-    Phase::ValidatingReads(unchanged)
+    Mode::ValidatingReads(unchanged)
 }
 
 fn step_outcome(

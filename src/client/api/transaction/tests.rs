@@ -33,14 +33,9 @@ fn expect_calls(exchange: &mut impl Exchange, script: &[(&str, CannedReply)]) {
 /// Reads the absent key `a`, and commits a write of `key`.
 fn commit(key: &str, wants_writes: bool, script: &[(&str, CannedReply)]) -> TxnResult {
     let mut attempt = Attempt::default();
-    expect_calls(
-        &mut WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap(),
-        &[
-            ("VERSION", Ok("*1\r\n_\r\n")),
-            ("WATCH", Ok("*1\r\n$3\r\n7.0\r\n")),
-            ("GET", Ok("_\r\n")),
-        ],
-    );
+    let (absent, mark) = (Ok("*1\r\n_\r\n"), Ok("*1\r\n$3\r\n7.0\r\n"));
+    let mut read = WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap();
+    expect_calls(&mut read, &[("VERSION", absent), ("WATCH", mark), ("GET", Ok("_\r\n"))]);
     attempt.queue(call_of(["SET", key, "1"]));
     let mut commit = Commit::begin(attempt, wants_writes, Time(0), WallTime(0), LOCK_TIMEOUT);
     expect_calls(&mut commit, script);
@@ -53,10 +48,8 @@ fn unwatch_is_sent_only_if_exec_definitely_did_not_run() {
     assert_eq!(commit("a", false, &[release]), Ok(Vec::new()));
     assert_eq!(commit("a", true, &[("EXEC", Ok("_\r\n"))]), Err(TransactionError::Contended));
     for (key, name) in [("a", "EXEC"), ("b", "CROSS")] {
-        assert_eq!(
-            commit(key, true, &[(name, Err(MEMORY_FULL)), release]),
-            Err(MEMORY_FULL.into())
-        );
+        let rejected = [(name, Err(MEMORY_FULL)), release];
+        assert_eq!(commit(key, true, &rejected), Err(MEMORY_FULL.into()));
         assert_eq!(commit(key, true, &[(name, Err(UNKNOWN_OUTCOME))]), Err(UNKNOWN_OUTCOME.into()));
     }
     let old = [("CROSS", Ok("-ERR unknown command 'CROSS'\r\n")), release];

@@ -5,7 +5,7 @@ use sunstar_wire::client::encode_close_session;
 
 use super::reply::fail_batch;
 use super::{Channel, Session};
-use crate::api::{Doubt, Evidence, Outcome, Rejection};
+use crate::api::{Doubt, Outcome, Rejection};
 use crate::core::batch::{Batch, BatchState, StagedBatch};
 use crate::core::shared::Shared;
 
@@ -100,10 +100,8 @@ impl Channel {
                 shared.schedule_wakeup(sent_at + patience);
             }
         }
-        for queue in [&self.staged_writes, &self.staged_reads] {
-            for staged in queue {
-                shared.schedule_wakeup(staged.deadline);
-            }
+        for staged in self.staged_writes.iter().chain(&self.staged_reads) {
+            shared.schedule_wakeup(staged.deadline);
         }
     }
 
@@ -114,10 +112,8 @@ impl Channel {
             let outcome = abandoned_outcome(&batch, Rejection::Closed, Doubt::Closed);
             fail_batch(batch, outcome, shared);
         }
-        for queue in [&mut self.staged_writes, &mut self.staged_reads] {
-            for staged in std::mem::take(queue) {
-                reject_staged(staged, Rejection::Closed, shared);
-            }
+        for staged in self.staged_writes.drain(..).chain(self.staged_reads.drain(..)) {
+            reject_staged(staged, Rejection::Closed, shared);
         }
         self.close_session(shared)
     }
@@ -151,7 +147,8 @@ fn abandoned_outcome(batch: &Batch, refusal: Rejection, doubt: Doubt) -> Outcome
 }
 
 fn reject_staged(staged: StagedBatch, refusal: Rejection, shared: &mut Shared) {
-    let never_sent = staged.callers.iter().map(|caller| (caller, Evidence::default()));
-    shared.fail_all(never_sent, Outcome::Rejected(refusal));
+    for caller in &staged.callers {
+        shared.completions.reject(caller.ticket, refusal);
+    }
     shared.recycle_staged(staged);
 }

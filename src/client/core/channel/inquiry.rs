@@ -91,12 +91,8 @@ impl Channel {
         }
         for &node in &self.members {
             if self.probes.iter().all(|it| it.node != node) {
-                self.probes.push(LeaderProbe {
-                    node,
-                    link: None,
-                    request_id: None,
-                    due_at: shared.now,
-                });
+                let probe = LeaderProbe { node, link: None, request_id: None, due_at: shared.now };
+                self.probes.push(probe);
             }
         }
         // Skip a single-lane group's leader: it answers probes without confirming its leadership, even if deposed.

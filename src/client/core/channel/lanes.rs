@@ -106,11 +106,8 @@ impl Channel {
             return None;
         }
         let unanswered = |link| -> usize {
-            self.in_flight
-                .iter()
-                .filter(|it| it.sent_on(link))
-                .map(|it| it.frame.bytes().len())
-                .sum()
+            let sent = self.in_flight.iter().filter(|it| it.sent_on(link));
+            sent.map(|it| it.frame.bytes().len()).sum()
         };
         let (at, link) = self
             .near_leaders(shared)

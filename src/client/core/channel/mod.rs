@@ -328,16 +328,14 @@ impl Channel {
         while self.frames_in_flight(true) < shared.options.frames_in_flight_max {
             let lowest_awaited = self.min_pending_sequence(session);
             let alone = self.frames_in_flight(true) == 0;
-            let fits = |staged: &StagedBatch| {
+            let fits = |staged: &mut StagedBatch| {
                 if staged.must_wait && !alone {
                     return false;
                 }
                 let end = staged.first_sequence.0 + staged.callers.len() as u64;
                 end - lowest_awaited.0 <= SESSION_WINDOW_MAX
             };
-            let Some(staged) = self.staged_writes.pop_front_if(|staged| fits(staged)) else {
-                break;
-            };
+            let Some(staged) = self.staged_writes.pop_front_if(fits) else { break };
             let link = self.next_lane(shared).unwrap_or(link);
             self.seal_and_send(staged, Some((session, lowest_awaited)), link, shared);
         }
@@ -393,12 +391,8 @@ impl Channel {
     /// Whether the command with this ticket is staged or in flight.
     pub(super) fn has_command(&self, ticket: u64) -> bool {
         let staged = self.staged_writes.iter().chain(&self.staged_reads).map(|it| &it.callers);
-        self.in_flight
-            .iter()
-            .map(|it| &it.callers)
-            .chain(staged)
-            .flatten()
-            .any(|it| it.ticket == ticket)
+        let sealed = self.in_flight.iter().map(|it| &it.callers);
+        sealed.chain(staged).flatten().any(|it| it.ticket == ticket)
     }
 
     fn frames_in_flight(&self, writes: bool) -> usize {

@@ -92,8 +92,8 @@ impl Channel {
             let batch = &self.in_flight[at];
             let is_ordered_read = shared.options.in_order && batch.write_id.is_none();
             match batch.state {
-                BatchState::Sent { connection, sent_at: at } if connection == link => {
-                    self.record_latency(shared.now.since(at));
+                BatchState::Sent { connection, sent_at } if connection == link => {
+                    self.record_latency(shared.now.since(sent_at));
                 }
                 // Ignore this late reply: another node answers the adjacent reads, possibly from an older or newer state.
                 _ if is_ordered_read && !is_planted(PlantedBug::AbandonedReadCounts) => {
@@ -154,15 +154,9 @@ impl Channel {
         }
         let mut strays = Vec::new();
         decode_all(&batch.frame, &batch.callers, &mut strays);
-        for ((stray, caller), (row, _)) in
-            strays.into_iter().zip(&batch.callers).zip(reply.answers())
-        {
+        for (stray, (row, _)) in strays.into_iter().zip(reply.answers()) {
             if row.status == Status::Denied {
-                shared.completions.fail(
-                    caller.ticket,
-                    Outcome::Rejected(Rejection::Malformed),
-                    Evidence::default(),
-                );
+                shared.completions.reject(stray.caller.ticket, Rejection::Malformed);
             } else {
                 shared.unrouted_commands.push(stray);
             }
@@ -175,19 +169,14 @@ impl Channel {
     /// Handles the unrouted commands from index `first` on, which a group rejected for lack of space. A command is
     /// forwarded if `refusal` names another owner for its slot, and fails otherwise.
     fn forward_or_reject(&self, first: usize, refusal: &ReplyView<'_>, shared: &mut Shared) {
-        let outcome = Outcome::Rejected(status_to_rejection(refusal.head.outcome));
+        let (source, reason) = (self.own_index, status_to_rejection(refusal.head.outcome));
         for command in shared.unrouted_commands.split_off(first) {
             if let Some(target) = refusal.redirect_for(command.slot()) {
-                shared.redirected.push(Misrouted {
-                    command,
-                    source: self.own_index,
-                    target,
-                    lock: Vec::new(),
-                });
+                shared.redirected.push(Misrouted { command, source, target, lock: Vec::new() });
                 continue;
             }
             for caller in command.callers() {
-                shared.completions.fail(caller.ticket, outcome, Evidence::default());
+                shared.completions.reject(caller.ticket, reason);
             }
         }
     }
@@ -257,8 +246,7 @@ impl Channel {
             if brought.as_mut().is_none_or(|brought| shared.scripts.restore(&mut stray, brought)) {
                 no_effect.resubmit(stray, self.own_index, value, shared);
             } else {
-                let outcome = Outcome::Rejected(Rejection::Malformed);
-                shared.completions.fail(stray.caller.ticket, outcome, Evidence::default());
+                shared.completions.reject(stray.caller.ticket, Rejection::Malformed);
             }
         }
     }
@@ -378,7 +366,9 @@ fn splits_atomic_batch(batch: &Batch, reply: &ReplyView<'_>) -> bool {
 }
 
 pub(super) fn fail_batch(batch: Batch, outcome: Outcome<'static>, shared: &mut Shared) {
-    shared.fail_all(batch.callers.iter().zip(batch.command_identities()), outcome);
+    for (caller, evidence) in batch.callers.iter().zip(batch.command_identities()) {
+        shared.completions.fail(caller.ticket, outcome, evidence);
+    }
     shared.recycle_batch(batch.frame, batch.callers);
 }
 

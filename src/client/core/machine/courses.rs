@@ -15,7 +15,7 @@ use sunstar_txn::Step;
 use sunstar_wire::client::OperationKind;
 
 use super::Core;
-use crate::api::{Evidence, Outcome, Rejection};
+use crate::api::Rejection;
 use crate::core::detours::{Redirect, take_expired};
 use crate::core::fields::Fields;
 use crate::core::planted::{PlantedBug, is_planted};
@@ -91,24 +91,23 @@ impl Core {
     /// Forwards commands that were sent to the wrong group. They follow the redirect, unless an earlier redirect or a
     /// newer map has already changed the slot's target.
     pub(super) fn forward_redirected(&mut self) {
-        for Misrouted { command: stray, source, target, lock } in
-            std::mem::take(&mut self.shared.redirected)
-        {
-            let slot = stray.slot();
-            self.shared.counters.rerouted += stray.len() as u64;
+        let redirected = std::mem::take(&mut self.shared.redirected);
+        for Misrouted { command, source, target, lock } in redirected {
+            let slot = command.slot();
+            self.shared.counters.rerouted += command.len() as u64;
             if !lock.is_empty() {
-                self.wait_for_lock(stray, lock);
+                self.wait_for_lock(command, lock);
             } else if self.channel_of(slot) != Some(source) {
-                self.shared.unrouted_commands.push(stray);
+                self.shared.unrouted_commands.push(command);
             } else if let Some(target) = self.channel_of_group(target) {
                 let turn = Redirect { source, target, owner: self.mapped_channel(slot) };
                 self.shared.map_stale |=
                     self.redirects.record(slot, turn, self.shared.now, &mut self.shared.random);
-                self.shared.unrouted_commands.push(stray);
+                self.shared.unrouted_commands.push(command);
             } else {
                 let waiting = self.redirects.remove_redirect(slot);
                 self.shared.unrouted_commands.extend(waiting);
-                self.await_map(stray);
+                self.await_map(command);
             }
         }
     }
@@ -141,9 +140,8 @@ impl Core {
         self.clear_redirects();
         let mut strays = std::mem::take(&mut self.shared.unrouted_commands);
         strays.append(&mut self.awaiting_map);
-        strays.extend(
-            std::mem::take(&mut self.waiters).entries.into_values().flat_map(|it| it.commands),
-        );
+        let waiters = std::mem::take(&mut self.waiters).entries.into_values();
+        strays.extend(waiters.flat_map(|it| it.commands));
         self.reject_all(&strays, Rejection::Closed);
     }
 
@@ -192,8 +190,7 @@ impl Core {
 
     fn reject(&mut self, stray: &Unrouted, reason: Rejection) {
         for caller in stray.callers() {
-            let outcome = Outcome::Rejected(reason);
-            self.shared.completions.fail(caller.ticket, outcome, Evidence::default());
+            self.shared.completions.reject(caller.ticket, reason);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The connection lifecycle (handshake, loss, timeout, idle close) and its effect on channels.
 
-use sunstar_base::{ConnectionId, PeerCore, Time};
+use sunstar_base::{ConnectionId, PeerCore};
 
 use super::{BadFrame, Core};
 use crate::core::link::{IDLE_TIMEOUT, LinkPhase, Purpose};
@@ -27,11 +27,7 @@ impl Core {
             return Ok(());
         }
         self.reset_idle_timer(connection);
-        for position in 0..self.channels.len() {
-            if self.channels[position].on_ready(connection, &mut self.shared) {
-                self.mark_dirty(position);
-            }
-        }
+        self.notify_channels(|channel, shared| channel.on_ready(connection, shared));
         Ok(())
     }
 
@@ -57,29 +53,16 @@ impl Core {
             return self.map_fetch.on_closed(connection, &mut self.shared);
         }
         self.pending_closes.retain(|_, on| *on != connection);
-        for position in 0..self.channels.len() {
-            if self.channels[position].on_closed(connection, &mut self.shared) {
-                self.mark_dirty(position);
-            }
-        }
+        self.notify_channels(|channel, shared| channel.on_closed(connection, shared));
     }
 
     /// Closes connections whose handshake or map request has timed out, and idle connections.
     pub(super) fn expire_links(&mut self) {
         let now = self.shared.now;
-        let mut late = Vec::new();
-        let mut earliest: Option<Time> = None;
-        for (&connection, link) in &self.shared.links {
-            if link.is_used() {
-                continue;
-            }
-            if link.deadline <= now {
-                late.push((connection, link.phase, link.purpose));
-            } else {
-                earliest = Some(earliest.map_or(link.deadline, |time| time.min(link.deadline)));
-            }
-        }
-        if let Some(time) = earliest {
+        let unused = || self.shared.links.iter().filter(|(_, link)| !link.is_used());
+        let late = unused().filter(|(_, link)| link.deadline <= now);
+        let late: Vec<_> = late.map(|(&id, link)| (id, link.phase, link.purpose)).collect();
+        if let Some(time) = unused().map(|(_, link)| link.deadline).filter(|&it| it > now).min() {
             self.shared.schedule_wakeup(time);
         }
         for (connection, phase, purpose) in late {

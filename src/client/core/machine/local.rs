@@ -60,12 +60,7 @@ impl Core {
         leader_of: &dyn Fn(GroupId) -> Option<NodeId>,
         is_up: &dyn Fn(NodeId) -> bool,
     ) {
-        for position in 0..self.channels.len() {
-            let channel = &mut self.channels[position];
-            if channel.on_local_hint(leader_of(channel.group), is_up, &mut self.shared) {
-                self.mark_dirty(position);
-            }
-        }
+        self.notify_channels(|it, shared| it.on_local_hint(leader_of(it.group), is_up, shared));
     }
 
     /// Passes each outgoing frame to `receive`, in order. Replaces `unsent` and `handle_sent` on local connections.

@@ -32,9 +32,7 @@ use super::queued::LockWaiters;
 use super::shared::{Counters, Shared};
 use super::stray::{Caller, Parked, Unrouted};
 use super::transfer::Transfers;
-use crate::api::{
-    Command, CommandError, Completion, Credentials, Evidence, Options, Outcome, Rejection,
-};
+use crate::api::{Command, CommandError, Completion, Credentials, Options, Rejection};
 
 /// One client: its routing, its sessions, its outstanding commands.
 #[derive(Debug)]
@@ -149,8 +147,7 @@ impl Core {
         fields.check_limits()?;
         self.shared.advance_clock(now);
         if self.closing {
-            let outcome = Outcome::Rejected(Rejection::Closed);
-            self.shared.completions.fail(ticket, outcome, Evidence::default());
+            self.shared.completions.reject(ticket, Rejection::Closed);
             return Ok(());
         }
         if fields.fits_frame(self.transfers.chunk_threshold) {
@@ -452,6 +449,15 @@ impl Core {
         }
     }
 
+    /// Calls `notify` on every channel, and marks the channel dirty if `notify` returns true.
+    fn notify_channels(&mut self, notify: impl Fn(&mut Channel, &mut Shared) -> bool) {
+        for position in 0..self.channels.len() {
+            if notify(&mut self.channels[position], &mut self.shared) {
+                self.mark_dirty(position);
+            }
+        }
+    }
+
     fn flush(&mut self) {
         self.advance_transfers();
         self.route_pending();
@@ -509,11 +515,8 @@ impl Core {
                 if hello.refusal.is_some() || hello.protocol != PROTOCOL_VERSION {
                     return Err(BadFrame);
                 }
-                self.on_ready(
-                    connection,
-                    PeerCore { node: hello.node, core: hello.core },
-                    hello.smp,
-                )
+                let peer = PeerCore { node: hello.node, core: hello.core };
+                self.on_ready(connection, peer, hello.smp)
             }
             (LinkPhase::Ready, Purpose::MapFetch) if frame.kind == FrameKind::MapReply => {
                 self.on_map(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1)
@@ -549,13 +552,10 @@ impl Core {
         }
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             for (row, value) in reply.answers() {
+                let Shared { blocked, completions, .. } = &mut self.shared;
                 match self.waiters.find_by_token(row.number) {
                     Some(place) => self.wake_lock_waiters(place),
-                    None => self.shared.blocked.complete_served(
-                        row.number,
-                        value,
-                        &mut self.shared.completions,
-                    ),
+                    None => blocked.complete_served(row.number, value, completions),
                 }
             }
             return Ok(());

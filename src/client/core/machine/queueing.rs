@@ -30,10 +30,8 @@ impl Core {
     /// Adds a command that hit a lock to the matching lock queue entry, creating the entry if necessary.
     pub(super) fn wait_for_lock(&mut self, command: Unrouted, wanted: Vec<u8>) {
         let (stream, wanted) = (command.caller.order_stream, (command.slot(), wanted));
-        let known = self
-            .waiters
-            .find_by_stream(stream, wanted.0)
-            .or_else(|| self.waiters.find_by_lock(&wanted));
+        let by_stream = self.waiters.find_by_stream(stream, wanted.0);
+        let known = by_stream.or_else(|| self.waiters.find_by_lock(&wanted));
         let id = known.unwrap_or_else(|| {
             self.transfers.last_ticket += 1;
             // Mix in the time, because clients may share a random seed.
@@ -53,10 +51,8 @@ impl Core {
         self.send_step(id, slot, false, &call);
     }
 
-    pub(super) fn on_queue_reply(
-        &mut self,
-        Internal { ticket: id, outcome, value, .. }: &Internal,
-    ) {
+    pub(super) fn on_queue_reply(&mut self, step: &Internal) {
+        let Internal { ticket: id, outcome, value, .. } = step;
         match outcome {
             _ if value == FREE => self.wake_lock_waiters(*id),
             Outcome::Applied(applied) if value.starts_with(WAITING_PREFIX) => {
@@ -112,10 +108,8 @@ impl Core {
     /// Leaves the lock queues whose resent commands were answered. No command may be awaiting routing.
     pub(super) fn leave_finished_queues(&mut self) {
         for place in std::mem::take(&mut self.waiters.granted_entries) {
-            if self
-                .channel_of(place.slot)
-                .is_some_and(|it| self.channels[it].has_command(place.ticket))
-            {
+            let channel = self.channel_of(place.slot);
+            if channel.is_some_and(|it| self.channels[it].has_command(place.ticket)) {
                 self.waiters.granted_entries.push(place);
             } else {
                 self.leave_queue(place.server_entry_id, place.slot);

@@ -15,7 +15,9 @@ use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, SessionOwner, Time, Wa
 use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 
 use super::{Action, Core};
-use crate::{Command, CommandError, Doubt, Effect, Options, Outcome, Place, Rejection};
+use crate::{Applied, Command, CommandError, Doubt, Effect, Options, Outcome, Place, Rejection};
+
+const APPEND: Command<'_> = Command::Append { key: b"k", value: b"x" };
 
 /// An event delivered by the simulated network.
 enum Event {
@@ -102,8 +104,7 @@ impl World {
         self.cluster.writes_by_node.clear();
         let first = self.outcomes.len() as u64;
         for ticket in first..first + count {
-            self.submit(ticket, Command::Append { key: b"k", value: b"x" });
-            self.run_until(ticket + 1);
+            self.execute(ticket, APPEND);
         }
         self.take_write_counts()
     }
@@ -114,6 +115,23 @@ impl World {
 
     fn submit(&mut self, ticket: u64, command: Command<'_>) {
         self.core.submit(self.now, ticket, command).expect("within the limits");
+    }
+
+    /// Submits `command` and waits for the outcomes of tickets `0..=ticket`.
+    fn execute(&mut self, ticket: u64, command: Command<'_>) {
+        self.submit(ticket, command);
+        self.run_until(ticket + 1);
+    }
+
+    /// Submits an append to each numbered key, with the ticket `base + number`.
+    fn submit_appends(&mut self, base: u64, keys: impl Iterator<Item = u64>, value: &[u8]) {
+        for number in keys {
+            self.submit(base + number, Command::Append { key: &key(number), value });
+        }
+    }
+
+    fn assert_value_lengths(&self, keys: impl Iterator<Item = u64>, length: usize) {
+        keys.for_each(|number| assert_eq!(self.cluster.store[&key(number)].len(), length));
     }
 
     fn roll_percent(&mut self, percent: u32) -> bool {
@@ -147,12 +165,9 @@ impl World {
         }
         while let Some(completion) = self.core.poll_completion() {
             let kept = match completion.outcome {
-                Outcome::Applied(applied) => Saved::Applied {
-                    effect: applied.effect,
-                    number: applied.number,
-                    value: applied.value.to_vec(),
-                    log_position: applied.place,
-                },
+                Outcome::Applied(Applied { effect, number, value, place }) => {
+                    Saved::Applied { effect, number, value: value.to_vec(), log_position: place }
+                }
                 Outcome::Rejected(reason) => Saved::Rejected(reason),
                 Outcome::Unknown(doubt) => Saved::Unknown(doubt),
             };
@@ -253,6 +268,12 @@ impl World {
         panic!("{} outcomes of {count} after a million events", self.outcomes.len());
     }
 
+    fn run_while(&mut self, condition: impl Fn(&Self) -> bool) {
+        while condition(self) {
+            assert!(self.advance());
+        }
+    }
+
     fn deliver_to_servers(&mut self) {
         while let Some((_, event)) = self.queue.pop_first() {
             if matches!(event, Event::ToServer(..)) {
@@ -333,12 +354,10 @@ fn a_lost_reply_does_not_double_the_command() {
     // Use a long timeout: handshake and redirect replies are lost too, so a command may need hundreds of attempts.
     let options = Options { operation_timeout: Micros::from_secs(300), ..Options::default() };
     let mut world = World::new(1, 5, options);
-    world.submit(0, Command::Append { key: b"k", value: b"a" });
-    world.run_until(1);
+    world.execute(0, Command::Append { key: b"k", value: b"a" });
     world.network_faults.reply_lost = 60;
     for ticket in 1..=20 {
-        world.submit(ticket, Command::Append { key: b"k", value: b"b" });
-        world.run_until(ticket + 1);
+        world.execute(ticket, Command::Append { key: b"k", value: b"b" });
         let expected = i64::try_from(ticket).expect("small") + 1;
         assert_eq!(world.result(ticket), (Effect::Done, expected, &b""[..]));
     }
@@ -350,8 +369,7 @@ fn leaders_are_followed() {
     let mut world = World::new(1, 3, Options::default());
     for ticket in 0..30 {
         world.cluster.set_leader(GroupId(1), NodeId(ticket % 3 + 1));
-        world.submit(ticket, Command::Append { key: b"k", value: b"x" });
-        world.run_until(ticket + 1);
+        world.execute(ticket, APPEND);
     }
     assert_eq!(world.cluster.store[&b"k"[..]].len(), 30);
     assert!(world.core.counters().redirects >= 20);
@@ -362,15 +380,12 @@ fn leaders_are_followed() {
 fn a_group_that_left_its_nodes_is_found() {
     for seed in 4..12 {
         let mut world = World::new(3, seed, Options::default());
-        world.submit(0, Command::Get { key: b"any" });
-        world.run_until(1);
+        world.execute(0, Command::Get { key: b"any" });
         for group in 1..=3 {
             let leader = NodeId(u64::from(group) % 3 + 1);
             world.cluster.move_group(GroupId(group), &[leader]);
         }
-        for number in 1..=50 {
-            world.submit(number, Command::Append { key: &key(number), value: b"x" });
-        }
+        world.submit_appends(0, 1..=50, b"x");
         world.run_until(51);
         for number in 1..=50 {
             assert_eq!(world.result(number), (Effect::Done, 1, &b""[..]));
@@ -383,8 +398,7 @@ fn unexecuted_commands_are_retried_in_a_new_session() {
     let mut world = World::new(1, 3, Options::default());
     for ticket in 0..10 {
         world.cluster.end_sessions(GroupId(1));
-        world.submit(ticket, Command::Append { key: b"k", value: b"x" });
-        world.run_until(ticket + 1);
+        world.execute(ticket, APPEND);
     }
     assert_eq!(world.cluster.store[&b"k"[..]].len(), 10);
 }
@@ -393,7 +407,7 @@ fn unexecuted_commands_are_retried_in_a_new_session() {
 fn an_unreachable_cluster_causes_a_rejection() {
     let mut world = World::new(1, 3, Options::default());
     world.network_faults.refused = 100;
-    world.submit(0, Command::Append { key: b"k", value: b"x" });
+    world.submit(0, APPEND);
     world.submit(1, Command::Get { key: b"k" });
     world.run_until(2);
     assert_eq!(world.outcomes[&0], Saved::Rejected(Rejection::Unreachable));
@@ -406,12 +420,10 @@ fn disk_full_is_reported_at_once_with_or_without_a_session() {
     let mut world = World::new(1, 3, Options::default());
     for ticket in [0, 2] {
         world.cluster.faults.disks_full = true;
-        world.submit(ticket, Command::Append { key: b"k", value: b"x" });
-        world.run_until(ticket + 1);
+        world.execute(ticket, APPEND);
         assert_eq!(world.outcomes[&ticket], Saved::Rejected(Rejection::DiskFull));
         world.cluster.faults.disks_full = false;
-        world.submit(ticket + 1, Command::Append { key: b"k", value: b"x" });
-        world.run_until(ticket + 2);
+        world.execute(ticket + 1, APPEND);
         assert!(matches!(world.outcomes[&(ticket + 1)], Saved::Applied { .. }));
     }
     assert!(world.now < Time(0) + Options::default().operation_timeout, "nobody waited for it");
@@ -421,10 +433,9 @@ fn disk_full_is_reported_at_once_with_or_without_a_session() {
 #[test]
 fn an_unanswered_write_is_unknown_and_a_read_is_rejected() {
     let mut world = World::new(1, 3, Options::default());
-    world.submit(0, Command::Append { key: b"k", value: b"x" });
-    world.run_until(1);
+    world.execute(0, APPEND);
     world.network_faults.blackholed = 100;
-    world.submit(1, Command::Append { key: b"k", value: b"x" });
+    world.submit(1, APPEND);
     world.submit(2, Command::Get { key: b"k" });
     world.run_until(3);
     assert_eq!(world.outcomes[&1], Saved::Unknown(Doubt::TimedOut));
@@ -434,16 +445,12 @@ fn an_unanswered_write_is_unknown_and_a_read_is_rejected() {
 #[test]
 fn a_closed_client_leaves_no_session() {
     let mut world = World::new(3, 3, Options::default());
-    for number in 0..100 {
-        world.submit(number, Command::Append { key: &key(number), value: b"x" });
-    }
+    world.submit_appends(0, 0..100, b"x");
     world.run_until(100);
     assert_eq!(world.cluster.session_count(), 3);
     world.submit(100, Command::Append { key: b"late", value: b"x" });
     world.core.shut_down(world.now);
-    while !world.core.is_closed() {
-        assert!(world.advance());
-    }
+    world.run_while(|world| !world.core.is_closed());
     assert_eq!(world.outcomes[&100], Saved::Rejected(Rejection::Closed));
     assert_eq!(world.cluster.session_count(), 0);
 }
@@ -457,9 +464,9 @@ fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
         let stored = world.cluster.store.get(key).map_or(&[][..], Vec::as_slice);
         let found = std::str::from_utf8(stored).expect("ascii").matches(&record).count();
         match &world.outcomes[&ticket] {
-            Saved::Applied { log_position: place, .. } => {
+            Saved::Applied { log_position, .. } => {
                 assert_eq!(found, 1, "{record} was acknowledged");
-                assert!(places.insert(*place), "{record} shares its place {place}");
+                assert!(places.insert(*log_position), "{record} shares its place {log_position}");
             }
             Saved::Rejected(reason) => assert_eq!(found, 0, "{record} was rejected: {reason}"),
             Saved::Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),
@@ -467,18 +474,17 @@ fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
     }
 }
 
-fn chaos_options() -> Options {
-    Options {
+/// Creates a world with short timeouts and random cluster and network faults.
+fn chaos_world(groups: u32, seed: u64) -> World {
+    let options = Options {
         operation_timeout: Micros::from_millis(1_500),
         request_timeout: Micros::from_millis(200),
         connect_timeout: Micros::from_millis(100),
         frame_commands_max: 8,
         ..Options::default()
-    }
-}
-
-fn chaos_cluster_faults() -> Faults {
-    Faults {
+    };
+    let mut world = World::new(groups, seed, options);
+    world.cluster.faults = Faults {
         disks_full: false,
         refused: 5,
         doubtful: 5,
@@ -489,20 +495,22 @@ fn chaos_cluster_faults() -> Faults {
         owner_unsaid: 20,
         replies_full: 3,
         replies_left_out: 0,
-    }
-}
-
-fn chaos_network_faults() -> NetFaults {
-    NetFaults { request_lost: 4, reply_lost: 4, blackholed: 1, refused: 10, ..NetFaults::default() }
+    };
+    world.network_faults = NetFaults {
+        request_lost: 4,
+        reply_lost: 4,
+        blackholed: 1,
+        refused: 10,
+        reply_lost_after: 0,
+    };
+    world
 }
 
 /// Runs appends under random faults. Each node leads one group, or for even seeds several on two cores.
 fn run_chaos(seed: u64) -> World {
     let many = seed.is_multiple_of(2);
-    let mut world = World::new(if many { 12 } else { 3 }, seed, chaos_options());
+    let mut world = chaos_world(if many { 12 } else { 3 }, seed);
     world.cluster.smp = if many { 2 } else { 1 };
-    world.cluster.faults = chaos_cluster_faults();
-    world.network_faults = chaos_network_faults();
     let mut appends = BTreeMap::new();
     for round in 0..20_u64 {
         for number in 0..20 {

@@ -143,21 +143,15 @@ impl Core {
     pub(super) fn submit_in_order(&mut self, commands: &[Fields<'_>], caller: Caller) {
         let Transfers { active, last_chunked_write, chunk_threshold, .. } = &mut self.transfers;
         let writes = !commands[0].is_read();
-        if writes
-            && let Some(first) = last_chunked_write
-                .and_then(|last_chunked_write| active.get_mut(&last_chunked_write))
-        {
+        if writes && let Some(first) = last_chunked_write.and_then(|id| active.get_mut(&id)) {
             return first.later_writes.push(Unrouted::new(commands, caller));
         }
-        let fits = match commands {
-            [command] => command.fits_frame(*chunk_threshold),
-            _ => {
-                commands.iter().all(|command| command.fits_frame(CALL_MAX))
-                    && RequestBuilder::fits_frame(
-                        commands.len(),
-                        commands.iter().map(Fields::size).sum(),
-                    )
-            }
+        let fits = if let [command] = commands {
+            command.fits_frame(*chunk_threshold)
+        } else {
+            let bytes = commands.iter().map(Fields::size).sum();
+            commands.iter().all(|command| command.fits_frame(CALL_MAX))
+                && RequestBuilder::fits_frame(commands.len(), bytes)
         };
         if fits {
             self.route(commands[0].slot(), commands, caller);
@@ -182,14 +176,13 @@ impl Core {
 
     fn begin_transfer(&mut self, ticket: u64, call: (LongCall, CommandKind)) {
         let caller = self.new_caller(ticket);
-        let (id, mut transfer) = self.new_transfer(caller, call);
-        self.send_first_step(id, &mut transfer);
-        self.transfers.active.insert(id, transfer);
+        let (id, transfer) = self.new_transfer(caller, call);
+        self.send_first_step(id, transfer);
     }
 
     fn new_transfer(
         &mut self,
-        Caller { ticket, submit_order: serial, .. }: Caller,
+        Caller { ticket, submit_order, .. }: Caller,
         (call, kind): (LongCall, CommandKind),
     ) -> (u64, Transfer) {
         self.transfers.last_ticket += 1;
@@ -197,11 +190,12 @@ impl Core {
             (!call.reads, TransferPhase::Running(None), Vec::new());
         let deadline = self.shared.now + self.shared.options.operation_timeout;
         let transfer =
-            Transfer { ticket, serial, kind, call, is_logged, phase, deadline, later_writes };
+            Transfer { ticket, submit_order, kind, call, is_logged, phase, deadline, later_writes };
         (self.transfers.last_ticket, transfer)
     }
 
-    fn send_first_step(&mut self, id: u64, transfer: &mut Transfer) {
+    /// Sends the first step of `transfer`, and registers the transfer as active.
+    fn send_first_step(&mut self, id: u64, mut transfer: Transfer) {
         let call = &transfer.call;
         if self.is_long(call.len()) {
             (transfer.phase, transfer.is_logged) = (TransferPhase::Opening, true);
@@ -210,6 +204,7 @@ impl Core {
             transfer.phase = TransferPhase::Running(None);
             self.send_step(id, call.slot, call.reads, &call.to_vec());
         }
+        self.transfers.active.insert(id, transfer);
     }
 
     fn send_staging_call(&mut self, id: u64, slot: Slot, stage: Stage<'_>) {
@@ -218,17 +213,12 @@ impl Core {
 
     pub(super) fn send_step(&mut self, ticket: u64, slot: Slot, reads: bool, call: &[u8]) {
         if self.closing {
-            let outcome = Outcome::Rejected(Rejection::Closed);
-            return self.shared.completions.fail(ticket, outcome, Evidence::default());
+            return self.shared.completions.reject(ticket, Rejection::Closed);
         }
         let (caller, mut number) = (self.new_caller(ticket), [0; 8]);
-        let (command, string_max) =
-            (Command::CallSlot { slot, call, reads }, self.transfers.string_bytes_max);
-        self.route_new(
-            slot,
-            &command.to_wire(&mut number).with_max_len(string_max.as_ref()),
-            caller,
-        );
+        let string_max = self.transfers.string_bytes_max;
+        let fields = Command::CallSlot { slot, call, reads }.to_wire(&mut number);
+        self.route_new(slot, &fields.with_max_len(string_max.as_ref()), caller);
     }
 
     #[inline]
@@ -245,12 +235,10 @@ impl Core {
         }
         let (id, mut transfer) = if let Some(command) = step.command.take() {
             let call = LongCall::new(&command.fields(), self.transfers.chunk_threshold);
-            let (id, mut transfer) =
+            let (id, transfer) =
                 self.new_transfer(Caller { ticket: step.ticket, ..command.caller }, call);
             if transfer.kind == CommandKind::Get {
-                self.send_first_step(id, &mut transfer);
-                self.transfers.active.insert(id, transfer);
-                return;
+                return self.send_first_step(id, transfer);
             }
             (id, transfer)
         } else {
@@ -348,7 +336,7 @@ impl Core {
         }
         transfer.phase = TransferPhase::Queued(handle, (number, evidence));
         transfer.deadline = self.shared.now + self.shared.options.operation_timeout;
-        self.transfers.fetch_queue.insert((transfer.serial, id));
+        self.transfers.fetch_queue.insert((transfer.submit_order, id));
         None
     }
 
@@ -483,9 +471,8 @@ impl Core {
         for (id, until) in self.transfers.active.iter().filter_map(pausing).collect::<Vec<_>>() {
             if until > self.shared.now {
                 self.shared.schedule_wakeup(until);
-            } else if let Some(mut transfer) = self.transfers.active.remove(&id) {
-                self.send_first_step(id, &mut transfer);
-                self.transfers.active.insert(id, transfer);
+            } else if let Some(transfer) = self.transfers.active.remove(&id) {
+                self.send_first_step(id, transfer);
             }
         }
         self.fetch_queued();

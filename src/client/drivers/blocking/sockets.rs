@@ -226,11 +226,8 @@ impl Sockets {
             match socket.stream.read(&mut self.buffer) {
                 Ok(0) => return self.fail_connection(token, core, now),
                 Ok(count) => {
-                    if socket
-                        .transport
-                        .on_received(core, socket.connection, &self.buffer[..count], now)
-                        .is_err()
-                    {
+                    let bytes = &self.buffer[..count];
+                    if socket.transport.on_received(core, socket.connection, bytes, now).is_err() {
                         // Send the TLS alert, so that the server learns why the connection closes.
                         self.flush(token, core, now);
                         return self.fail_connection(token, core, now);

@@ -75,12 +75,8 @@ impl Client {
         }
         let start = status.borrow().connect_result.clone();
         start.transpose().map_err(ConnectError::Refused)?;
-        Ok(Self {
-            requests,
-            status,
-            operation_timeout: options.operation_timeout,
-            clock_origin: Instant::now(),
-        })
+        let operation_timeout = options.operation_timeout;
+        Ok(Self { requests, status, operation_timeout, clock_origin: Instant::now() })
     }
 
     /// Submits a command now and returns its future outcome. Submit several before awaiting them to

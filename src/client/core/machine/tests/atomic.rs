@@ -90,13 +90,11 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
             let kept = [0, 1, 2, 3].map(|offset| &world.outcomes[&(first + offset)]);
             let found = a.matches(&format!("<{first}>")).count();
             match kept[0] {
-                Saved::Applied { effect: Effect::Done, log_position: place, .. } => {
+                Saved::Applied { effect: Effect::Done, log_position: start, .. } => {
                     assert_eq!(found, 1, "seed {seed}: {first} was acknowledged");
-                    for (position, kept) in (place.position..).zip(kept) {
-                        let Saved::Applied { log_position: other, .. } = kept else {
-                            panic!("{kept:?}")
-                        };
-                        assert_eq!(*other, Place { position, ..*place }, "seed {seed}");
+                    for (position, kept) in (start.position..).zip(kept) {
+                        let Saved::Applied { log_position, .. } = kept else { panic!("{kept:?}") };
+                        assert_eq!(*log_position, Place { position, ..*start }, "seed {seed}");
                     }
                     applied += 1;
                 }
@@ -120,9 +118,7 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
 
 /// Runs 100 overlapping conditional batches under random faults. Only some of the conditions hold.
 fn run_chaos_batches(seed: u64) -> World {
-    let mut world = World::new(3, seed, chaos_options());
-    world.cluster.faults = chaos_cluster_faults();
-    world.network_faults = chaos_network_faults();
+    let mut world = chaos_world(3, seed);
     for first in (0..400).step_by(4) {
         let held = stored_value(&world, KEYS[2]).to_owned();
         let expected = (!held.is_empty()).then_some(held.as_bytes());

@@ -1,7 +1,6 @@
 //! Tests of leader selection in multi-leader groups, and of reads during a leader change.
 
 use super::*;
-use crate::core::link::Purpose;
 
 /// Creates a world in which all nodes lead, with node 1 farthest from the client and node 2 nearest.
 fn multi_leader_world(seed: u64) -> World {
@@ -16,21 +15,16 @@ fn multi_leader_world(seed: u64) -> World {
 /// Makes all nodes leaders at the same distance, and lets the client find them.
 fn with_equidistant_leaders(mut world: World) -> World {
     world.cluster.all_lead = true;
-    world
-        .address_delays
-        .extend((1..=3).map(|node| (format!("node-{node}"), Micros::from_millis(10))));
+    let delays = (1..=3).map(|node| (format!("node-{node}"), Micros::from_millis(10)));
+    world.address_delays.extend(delays);
     world.append_serially(10);
     world
 }
 
 /// The nodes that commands are sent to.
 fn target_nodes(world: &World) -> Vec<u64> {
-    let links = world.core.shared.links.values().filter(|link| link.is_used());
-    let nodes = links.filter_map(|link| match link.purpose {
-        Purpose::Commands(home) => Some(home.node.0),
-        Purpose::MapFetch => None,
-    });
-    nodes.collect()
+    let used = world.core.shared.links.iter().filter(|(_, link)| link.is_used());
+    used.filter_map(|(&link, _)| Some(world.core.shared.remote_node(link)?.0)).collect()
 }
 
 #[test]
@@ -128,12 +122,11 @@ fn the_gateways_of_a_node_without_a_lane_use_different_leaders() {
 fn the_session_survives_losing_the_nearest_leader() {
     let mut world = multi_leader_world(1);
     world.append_serially(10);
-    world.submit(10, Command::Append { key: b"k", value: b"x" });
+    world.submit(10, APPEND);
     world.perform_actions();
     let links: Vec<ConnectionId> = world.core.shared.links.keys().copied().collect();
     for connection in links {
-        world.cluster.disconnect(connection);
-        world.core.handle_closed(connection, world.now);
+        world.deliver(Event::Closed(connection));
     }
     world.run_until(11);
     assert!(!target_nodes(&world).contains(&2));
@@ -153,8 +146,7 @@ fn reads_follow_a_new_leader_unless_it_cannot_be_reached() {
                 world.cluster.serving_follower = Some(NodeId(2));
             }
             let began = world.now;
-            world.submit(ticket, Command::Get { key: b"k" });
-            world.run_until(ticket + 1);
+            world.execute(ticket, Command::Get { key: b"k" });
             assert!(world.now.since(began) < Micros::from_millis(200), "read {ticket} has waited");
             world.wait(Micros::from_millis(200));
         }

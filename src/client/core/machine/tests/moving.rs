@@ -5,34 +5,35 @@ use sunstar_base::{SLOT_COUNT, Slot};
 use super::*;
 use crate::core::link::IDLE_TIMEOUT;
 
-fn slot_of(key: &[u8]) -> u16 {
-    Slot::of_key(key).number()
+/// Starts migrating the slot of `key` to the other of two groups, and returns the slot's number.
+fn start_migration(world: &mut World, key: &[u8]) -> u16 {
+    let slot = Slot::of_key(key).number();
+    world.cluster.set_out(slot, GroupId(if slot < SLOT_COUNT / 2 { 2 } else { 1 }));
+    slot
 }
 
-fn submit_appends(world: &mut World, round: u64) {
-    for number in 0..50 {
-        world.submit(round * 50 + number, Command::Append { key: &key(number), value: b"x" });
-    }
+/// Creates a world whose client has appended once to every key.
+fn connected_world(groups: u32, options: Options) -> World {
+    let mut world = World::new(groups, 4, options);
+    append_all(&mut world, 0);
+    world
+}
+
+fn append_all(world: &mut World, round: u64) {
+    world.submit_appends(round * 50, 0..50, b"x");
     world.run_until((round + 1) * 50);
-}
-
-fn assert_ten_appends(world: &World) {
-    for number in 0..50 {
-        assert_eq!(world.cluster.store[&key(number)].len(), 10);
-    }
 }
 
 #[test]
 fn hints_are_followed_without_a_map() {
-    let mut world = World::new(3, 4, Options::default());
-    submit_appends(&mut world, 0);
+    let mut world = connected_world(3, Options::default());
     let (maps, frames) = (world.cluster.map_requests, world.cluster.write_frames);
     for round in 1..10 {
         world.cluster.rotate_owners();
         world.now = world.now + Micros::from_millis(100);
-        submit_appends(&mut world, round);
+        append_all(&mut world, round);
     }
-    assert_ten_appends(&world);
+    world.assert_value_lengths(0..50, 10);
     assert_eq!(world.cluster.map_requests, maps, "the groups say where slots are");
     assert_eq!(world.core.counters().rerouted, 9 * 50, "each command is sent on once a round");
     assert_eq!(world.cluster.write_frames - frames, 9 * 6, "together: three frames, then three");
@@ -45,36 +46,30 @@ fn a_map_is_fetched_if_a_redirect_names_no_owner() {
     for round in 0..10 {
         world.cluster.rotate_owners();
         world.cluster.publish();
-        submit_appends(&mut world, round);
+        append_all(&mut world, round);
     }
-    assert_ten_appends(&world);
+    world.assert_value_lengths(0..50, 10);
 }
 
 #[test]
 fn a_newer_epoch_in_a_reply_triggers_a_map_fetch() {
-    let mut world = World::new(3, 4, Options::default());
-    submit_appends(&mut world, 0);
+    let mut world = connected_world(3, Options::default());
     world.cluster.rotate_owners();
     world.cluster.publish();
     let maps = world.cluster.map_requests;
-    submit_appends(&mut world, 1);
+    append_all(&mut world, 1);
     while world.advance() && world.cluster.map_requests == maps {}
-    while world.core.shared.map_stale {
-        assert!(world.advance());
-    }
+    world.run_while(|it| it.core.shared.map_stale);
     let rerouted = world.core.counters().rerouted;
-    submit_appends(&mut world, 2);
+    append_all(&mut world, 2);
     assert_eq!(world.core.counters().rerouted, rerouted, "the map is followed now");
     assert_eq!(world.cluster.map_requests, maps + 1);
 }
 
 #[test]
 fn only_commands_for_a_migrating_slot_wait() {
-    let mut world = World::new(2, 4, Options::default());
-    submit_appends(&mut world, 0);
-    let slot = slot_of(b"held");
-    let to = GroupId(if slot < SLOT_COUNT / 2 { 2 } else { 1 });
-    world.cluster.set_out(slot, to);
+    let mut world = connected_world(2, Options::default());
+    let slot = start_migration(&mut world, b"held");
     for ticket in 100..150 {
         world.submit(ticket, Command::Increment { key: b"held", delta: 1 });
         world.submit(ticket + 100, Command::Get { key: &key(ticket) });
@@ -82,9 +77,7 @@ fn only_commands_for_a_migrating_slot_wait() {
     let (began, frames) = (world.now, world.cluster.write_frames);
     world.run_until(50 + 50);
     assert!(world.now.since(began) < Micros::from_millis(20), "reads waited for the slot");
-    while world.now.since(began) < Micros::from_secs(1) {
-        assert!(world.advance());
-    }
+    world.run_while(|world| world.now.since(began) < Micros::from_secs(1));
     let asked = world.cluster.write_frames - frames;
     assert!((50..1_000).contains(&asked), "pauses of 1 to 5 ms: {asked} frames in a second");
     world.cluster.arrive(slot);
@@ -100,13 +93,11 @@ fn a_stuck_migration_rejects_commands_by_their_deadline() {
     let operation_timeout = Micros::from_secs(2);
     let options = Options { operation_timeout, ..Options::default() };
     let mut world = World::new(2, 4, options);
-    world.submit(0, Command::Append { key: b"k", value: b"x" });
-    world.run_until(1);
-    let slot = slot_of(b"k");
-    world.cluster.set_out(slot, GroupId(if slot < SLOT_COUNT / 2 { 2 } else { 1 }));
+    world.execute(0, APPEND);
+    start_migration(&mut world, b"k");
     let began = world.now;
     for ticket in 1..400 {
-        world.submit(ticket, Command::Append { key: b"k", value: b"x" });
+        world.submit(ticket, APPEND);
         world.wait(Micros::from_millis(10));
         let age = world.now.since(began).0;
         let late = (age.saturating_sub(operation_timeout.0) / 10_000).saturating_sub(60);
@@ -150,11 +141,10 @@ fn increments_happen_once_while_slots_move_and_replies_are_lost() {
 
 #[test]
 fn a_group_that_is_gone_leaves_no_channel() {
-    let mut world = World::new(3, 4, Options::default());
-    submit_appends(&mut world, 0);
+    let mut world = connected_world(3, Options::default());
     assert_eq!(world.core.channel_by_group.len(), 3);
     world.cluster.merge_into(GroupId(2));
-    submit_appends(&mut world, 1);
+    append_all(&mut world, 1);
     assert_eq!(world.core.channel_by_group.keys().collect::<Vec<_>>(), [&GroupId(2)]);
     assert_eq!(world.core.vacant_channels.len(), 2);
     world.wait(IDLE_TIMEOUT);
@@ -164,15 +154,10 @@ fn a_group_that_is_gone_leaves_no_channel() {
 /// Only the removed group could report whether the write executed.
 #[test]
 fn an_unanswered_write_to_a_removed_group_is_unknown() {
-    let mut world = World::new(3, 4, Options::default());
-    submit_appends(&mut world, 0);
+    let mut world = connected_world(3, Options::default());
     world.network_faults.reply_lost_after = 1;
-    for number in 0..50 {
-        world.submit(50 + number, Command::Append { key: &key(number), value: b"y" });
-    }
-    while world.replies_since_loss == 1 || world.cluster.write_frames < 6 {
-        assert!(world.advance());
-    }
+    world.submit_appends(50, 0..50, b"y");
+    world.run_while(|world| world.replies_since_loss == 1 || world.cluster.write_frames < 6);
     world.network_faults = NetFaults::default();
     world.cluster.merge_into(GroupId(2));
     world.run_until(100);
@@ -194,8 +179,7 @@ fn an_unanswered_write_to_a_removed_group_is_unknown() {
 #[test]
 fn slots_that_left_a_dead_group_are_found() {
     let options = Options { operation_timeout: Micros::from_millis(500), ..Options::default() };
-    let mut world = World::new(2, 4, options);
-    submit_appends(&mut world, 0);
+    let mut world = connected_world(2, options);
     // From here on, use only a key of group 2, because a reply from the other group would reveal the new map epoch.
     let key = &key(2);
     world.cluster.mute.insert(GroupId(2));
@@ -212,7 +196,7 @@ fn slots_that_left_a_dead_group_are_found() {
 fn a_group_whose_former_nodes_are_switched_off_is_found() {
     let mut world = World::new(1, 4, Options::default());
     world.cluster.move_group(GroupId(1), &[NodeId(1)]);
-    submit_appends(&mut world, 0);
+    append_all(&mut world, 0);
     world.cluster.move_group(GroupId(1), &[NodeId(2)]);
     world.address_delays.insert("node-1".to_owned(), Micros::from_secs(3_600));
     world.network_faults.request_lost = 100;

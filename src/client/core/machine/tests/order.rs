@@ -1,10 +1,6 @@
 //! `Options::in_order`: writes that are submitted together keep their order when they are sent again or elsewhere.
 
-use sunstar_base::{GroupId, Micros};
-use sunstar_fake_cluster::cluster::Faults;
-
-use super::{Saved, World};
-use crate::{Command, Doubt, Options};
+use super::*;
 
 const BATCHES: u64 = 12;
 const BATCH_SIZE: u64 = 6;
@@ -35,18 +31,14 @@ fn check_order(faults: Faults, meanwhile: fn(&mut World)) {
 
 #[test]
 fn writes_stay_ordered_while_slots_move() {
-    check_order(
-        Faults { slots_move: 40, owner_unsaid: 10, replies_full: 5, ..Faults::default() },
-        |_| {},
-    );
+    let faults = Faults { slots_move: 40, owner_unsaid: 10, replies_full: 5, ..Faults::default() };
+    check_order(faults, |_| {});
 }
 
 #[test]
 fn writes_stay_ordered_while_sessions_expire() {
-    check_order(
-        Faults { sessions_end: 20, refused: 10, replies_full: 5, ..Faults::default() },
-        |_| {},
-    );
+    let faults = Faults { sessions_end: 20, refused: 10, replies_full: 5, ..Faults::default() };
+    check_order(faults, |_| {});
 }
 
 #[test]

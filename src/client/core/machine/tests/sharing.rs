@@ -9,25 +9,23 @@ use crate::core::link::{IDLE_TIMEOUT, LinkPhase, Purpose};
 const GROUPS: u32 = 12;
 const KEYS: u64 = 200;
 
-fn two_core_world(seed: u64, options: Options) -> World {
-    let mut world = World::new(GROUPS, seed, options);
+fn two_core_world(options: Options) -> World {
+    let mut world = World::new(GROUPS, 1, options);
     world.cluster.smp = 2;
+    world
+}
+
+/// Creates a two-core world whose client has appended once to every key.
+fn connected_world(options: Options) -> World {
+    let mut world = two_core_world(options);
+    append_all(&mut world, 0);
     world
 }
 
 /// Appends to every key in every group, and waits for the outcomes.
 fn append_all(world: &mut World, round: u64) {
-    for number in 0..KEYS {
-        let ticket = round * KEYS + number;
-        world.submit(ticket, Command::Append { key: &key(number), value: b"x" });
-    }
+    world.submit_appends(round * KEYS, 0..KEYS, b"x");
     world.run_until((round + 1) * KEYS);
-}
-
-fn assert_append_count(world: &World, times: usize) {
-    for number in 0..KEYS {
-        assert_eq!(world.cluster.store[&key(number)].len(), times);
-    }
 }
 
 fn ready_links(world: &World) -> Vec<ConnectionId> {
@@ -36,17 +34,18 @@ fn ready_links(world: &World) -> Vec<ConnectionId> {
     ready.map(|(&connection, _)| connection).collect()
 }
 
-fn groups_led_by(node: u64) -> impl Iterator<Item = GroupId> {
-    (1..=GROUPS).map(GroupId).filter(move |group| u64::from(group.0 - 1) % 3 + 1 == node)
+/// Makes `leader` lead the groups that node 1 leads initially.
+fn move_first_nodes_groups(world: &mut World, leader: NodeId) {
+    (1..=GROUPS).step_by(3).for_each(|group| world.cluster.set_leader(GroupId(group), leader));
 }
 
 #[test]
 fn groups_led_on_one_core_share_a_connection() {
-    let mut world = two_core_world(1, Options::default());
+    let mut world = two_core_world(Options::default());
     for round in 0..5 {
         append_all(&mut world, round);
     }
-    assert_append_count(&world, 5);
+    world.assert_value_lengths(0..KEYS, 5);
     assert_eq!(world.cluster.session_count(), 12, "each group was asked");
     assert_eq!(world.core.counters().connections, 1 + 3 * 2, "for the map, and for each core");
     assert_eq!(world.cluster.forwarded, 0, "frames go where their groups are");
@@ -54,8 +53,7 @@ fn groups_led_on_one_core_share_a_connection() {
 
 #[test]
 fn frames_for_many_groups_are_sent_together() {
-    let mut world = two_core_world(1, Options::default());
-    append_all(&mut world, 0);
+    let mut world = connected_world(Options::default());
     let frames = world.core.counters().frames_sent;
     for number in 0..KEYS {
         world.submit(KEYS + number, Command::Append { key: &key(number), value: b"x" });
@@ -74,51 +72,43 @@ fn frames_for_many_groups_are_sent_together() {
 
 #[test]
 fn the_number_of_cores_is_learnt_from_the_node_if_no_map_says_it() {
-    let mut world = two_core_world(1, Options::default());
+    let mut world = two_core_world(Options::default());
     world.cluster.smp_unsaid = true;
     append_all(&mut world, 0);
-    assert_append_count(&world, 1);
+    world.assert_value_lengths(0..KEYS, 1);
     assert_eq!(world.cluster.forwarded, 0);
     assert_eq!(world.core.counters().connections, 1 + 3 * 2);
 }
 
 #[test]
 fn a_nodes_own_core_count_overrides_the_map() {
-    let mut world = two_core_world(1, Options::default());
-    append_all(&mut world, 0);
+    let mut world = connected_world(Options::default());
     world.cluster.smp = 3;
     for connection in ready_links(&world) {
-        world.cluster.disconnect(connection);
-        world.core.handle_closed(connection, world.now);
+        world.deliver(Event::Closed(connection));
     }
     append_all(&mut world, 1);
     append_all(&mut world, 2);
-    assert_append_count(&world, 3);
+    world.assert_value_lengths(0..KEYS, 3);
     assert_eq!(world.cluster.forwarded, 0);
 }
 
 #[test]
 fn a_lost_connection_fails_over_every_group_on_it() {
-    let mut world = two_core_world(1, Options::default());
-    append_all(&mut world, 0);
-    for group in groups_led_by(1) {
-        world.cluster.set_leader(group, NodeId(2));
-    }
-    for number in 0..KEYS {
-        world.submit(KEYS + number, Command::Append { key: &key(number), value: b"x" });
-    }
+    let mut world = connected_world(Options::default());
+    move_first_nodes_groups(&mut world, NodeId(2));
+    world.submit_appends(KEYS, 0..KEYS, b"x");
     world.perform_actions();
     // The first node dies while all of its requests are in flight.
     world.network_faults.refused = 100;
     for connection in ready_links(&world) {
         let node = world.core.shared.links[&connection].purpose;
         if matches!(node, Purpose::Commands(home) if home.node == NodeId(1)) {
-            world.cluster.disconnect(connection);
-            world.core.handle_closed(connection, world.now);
+            world.deliver(Event::Closed(connection));
         }
     }
     world.run_until(2 * KEYS);
-    assert_append_count(&world, 2);
+    world.assert_value_lengths(0..KEYS, 2);
     let counters = world.core.counters();
     assert_eq!(counters.connections_lost, 2, "of the first node's two cores");
     assert_eq!(counters.connections, 1 + 3 * 2, "the others' connections serve these groups too");
@@ -126,8 +116,7 @@ fn a_lost_connection_fails_over_every_group_on_it() {
 
 #[test]
 fn one_groups_leader_change_keeps_the_shared_connection() {
-    let mut world = two_core_world(1, Options::default());
-    append_all(&mut world, 0);
+    let mut world = connected_world(Options::default());
     let before = ready_links(&world);
     for round in 1..10 {
         let leader = NodeId(round % 3 + 1);
@@ -135,7 +124,7 @@ fn one_groups_leader_change_keeps_the_shared_connection() {
         world.cluster.set_leader(GroupId(2), leader);
         append_all(&mut world, round);
     }
-    assert_append_count(&world, 10);
+    world.assert_value_lengths(0..KEYS, 10);
     assert_eq!(ready_links(&world), before);
     assert_eq!(world.core.counters().connections, 1 + 3 * 2);
     assert_eq!(world.core.counters().connections_lost, 0);
@@ -143,20 +132,15 @@ fn one_groups_leader_change_keeps_the_shared_connection() {
 
 #[test]
 fn a_connection_that_nobody_uses_is_closed_after_a_while() {
-    let mut world = two_core_world(1, Options::default());
-    append_all(&mut world, 0);
-    for group in groups_led_by(1) {
-        world.cluster.set_leader(group, NodeId(2));
-    }
+    let mut world = connected_world(Options::default());
+    move_first_nodes_groups(&mut world, NodeId(2));
     append_all(&mut world, 1);
     assert_eq!(ready_links(&world).len(), 3 * 2, "it may be needed again");
     world.wait(IDLE_TIMEOUT);
     assert_eq!(ready_links(&world).len(), 2 * 2);
-    for group in groups_led_by(1) {
-        world.cluster.set_leader(group, NodeId(1));
-    }
+    move_first_nodes_groups(&mut world, NodeId(1));
     append_all(&mut world, 2);
-    assert_append_count(&world, 3);
+    world.assert_value_lengths(0..KEYS, 3);
     assert_eq!(ready_links(&world).len(), 3 * 2);
     assert_eq!(world.core.counters().connections_lost, 0, "none of them failed");
 }
@@ -169,8 +153,7 @@ fn a_silent_group_does_not_affect_other_groups() {
         operation_timeout: Micros::from_secs(2),
         ..Options::default()
     };
-    let mut world = two_core_world(1, options);
-    append_all(&mut world, 0);
+    let mut world = connected_world(options);
     let before = ready_links(&world);
     let began = world.now;
     world.cluster.mute.insert(GroupId(1));
@@ -205,12 +188,11 @@ fn a_silent_group_does_not_affect_other_groups() {
 #[test]
 fn a_silent_connection_is_given_up_for_every_group_on_it() {
     let options = Options { request_timeout: Micros::from_millis(200), ..Options::default() };
-    let mut world = two_core_world(1, options);
-    append_all(&mut world, 0);
+    let mut world = connected_world(options);
     let before = ready_links(&world);
     world.blackholed.extend(&before);
     append_all(&mut world, 1);
-    assert_append_count(&world, 2);
+    world.assert_value_lengths(0..KEYS, 2);
     assert_eq!(world.core.counters().connections_lost, before.len() as u64);
     assert_eq!(world.core.counters().connections, 1 + 2 * 3 * 2);
 }
@@ -229,14 +211,13 @@ fn gateways_use_two_connections_per_node_and_distinct_relay_cores() {
             (world.cluster.smp, world.cluster.smp_unsaid) = (16, smp_unsaid);
             limit_links(&mut world, core);
             append_all(&mut world, 0);
-            assert_append_count(&world, 1);
+            world.assert_value_lengths(0..KEYS, 1);
             assert_eq!(world.core.counters().connections, 1 + 3 * 2);
-            relaying.extend(world.core.shared.links.values().filter_map(
-                |link| match link.purpose {
-                    Purpose::Commands(end) if link.channel_count > 1 => Some(end),
-                    _ => None,
-                },
-            ));
+            let links = world.core.shared.links.values();
+            relaying.extend(links.filter_map(|link| match link.purpose {
+                Purpose::Commands(end) if link.channel_count > 1 => Some(end),
+                _ => None,
+            }));
         }
         assert_eq!(relaying.len(), 3 * 16);
     }
@@ -255,13 +236,13 @@ fn nothing_is_relayed_to_a_single_group_or_to_two_cores() {
 
 #[test]
 fn enabling_the_connection_limit_closes_surplus_connections() {
-    let mut world = two_core_world(1, Options::default());
+    let mut world = two_core_world(Options::default());
     world.cluster.smp = 4;
     append_all(&mut world, 0);
     assert_eq!(ready_links(&world).len(), 3 * 4);
     limit_links(&mut world, 0);
     append_all(&mut world, 1);
     world.wait(IDLE_TIMEOUT);
-    assert_append_count(&world, 2);
+    world.assert_value_lengths(0..KEYS, 2);
     assert_eq!(ready_links(&world).len(), 3 * 2);
 }

@@ -80,9 +80,7 @@ fn ordered_reads_are_answered_by_one_node() {
     world.cluster.set_leader(GroupId(1), NodeId(3));
     world.address_delays.insert("node-3".to_owned(), Micros::from_millis(20));
     world.core.see_leaders(&|_| Some(NodeId(3)), &|node| node != NodeId(1));
-    while world.cluster.read_frames < 2 {
-        assert!(world.advance());
-    }
+    world.run_while(|world| world.cluster.read_frames < 2);
     world.cluster.store.insert(b"k".to_vec(), b"newer".to_vec());
     world.cluster.serving_follower = Some(NodeId(1));
     let late = world.cluster.receive(former, &delayed);
