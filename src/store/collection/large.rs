@@ -262,11 +262,8 @@ impl Large {
     pub(super) fn retain_ranges(&mut self, ranges: [Range<usize>; 2]) {
         let mut kept = Self::new(self.kind);
         for item in ranges.into_iter().flat_map(|ranks| self.rank_tree().items(ranks)) {
-            kept.put(if self.kind == Kind::SortedSet {
-                item_by_name(self.kind, item.into())
-            } else {
-                item
-            });
+            let is_by_score = self.kind == Kind::SortedSet;
+            kept.put(if is_by_score { item_by_name(self.kind, item.into()) } else { item });
         }
         kept.lazy_free = self.lazy_free.clone();
         let mut old = std::mem::replace(self, kept);

@@ -320,7 +320,7 @@ impl Large {
             match (old, new) {
                 _ if old == new => {}
                 (_, Some(item)) if item.needs_chunking() => {
-                    at.pending_chunks = Some((ChunkSource::NewVersion, 0))
+                    at.pending_chunks = Some((ChunkSource::NewVersion, 0));
                 }
                 (_, Some(item)) => push_change(self.kind, PUT_ITEM, item, part),
                 (Some(item), None) if without_value(item).needs_chunking() => {

@@ -12,11 +12,12 @@ fn to_large_collection(collection: &Collection<'_>) -> Large {
     collection.clone().make_large().clone()
 }
 
-/// Applies the diff from `earlier` to `later` to `copy`, and returns the diff's size in bytes.
-fn apply_diff(copy: &mut Large, earlier: Option<&Large>, later: &Large) -> usize {
+/// Updates `copy` with the diff from `earlier` to `source`, and advances `earlier`. Returns the diff's bytes.
+fn catch_up(copy: &mut Large, earlier: &mut Large, source: &Collection<'_>) -> usize {
+    let later = to_large_collection(source);
     let (mut next, mut bytes) = (Some(DiffCursor::default()), 0);
     while let Some(at) = next {
-        let (form, part, rest) = later.encode_part(earlier, at, 700);
+        let (form, part, rest) = later.encode_part(Some(earlier), at, 700);
         assert_eq!(Format::validate(form.flags(), &part), Some(form));
         if form == Format::FirstPart(later.kind) {
             *copy = Large::new(later.kind);
@@ -26,6 +27,7 @@ fn apply_diff(copy: &mut Large, earlier: Option<&Large>, later: &Large) -> usize
     }
     assert_eq!((copy.hash(), copy.memory_bytes()), (later.recomputed_hash(), later.memory_bytes()));
     assert!(copy.rank_tree().items(0..usize::MAX).eq(later.rank_tree().items(0..usize::MAX)));
+    *earlier = later;
     bytes
 }
 
@@ -53,12 +55,9 @@ fn a_list_holds_what_a_vector_would() {
                 model.drain(ranks);
             }
             if step % 300 == 0 {
-                assert!(
-                    list.iter().rev().map(|it| it.value).eq(model.iter().rev()),
-                    "seed {seed}, step {step}"
-                );
-                apply_diff(&mut copy, Some(&earlier), &to_large_collection(&list));
-                earlier = to_large_collection(&list);
+                let reversed = list.iter().rev().map(|it| it.value);
+                assert!(reversed.eq(model.iter().rev()), "seed {seed}, step {step}");
+                catch_up(&mut copy, &mut earlier, &list);
             }
         }
     }
@@ -82,16 +81,11 @@ fn a_sorted_set_holds_what_a_map_would() {
             if step % 800 == 0 {
                 let sorted: BTreeSet<_> =
                     model.iter().map(|(name, score)| (*score, name)).collect();
-                assert!(
-                    set.iter().map(|it| it.name).eq(sorted.iter().map(|it| it.1)),
-                    "seed {seed}"
-                );
-                assert_eq!(
-                    set.count_below_score(score.into()),
-                    sorted.iter().filter(|it| it.0 < score).count()
-                );
-                apply_diff(&mut copy, Some(&earlier), &to_large_collection(&set));
-                earlier = to_large_collection(&set);
+                let members = set.iter().map(|it| it.name);
+                assert!(members.eq(sorted.iter().map(|it| it.1)), "seed {seed}");
+                let below = sorted.iter().filter(|it| it.0 < score).count();
+                assert_eq!(set.count_below_score(score.into()), below);
+                catch_up(&mut copy, &mut earlier, &set);
             }
         }
     }
@@ -111,17 +105,13 @@ fn a_large_element_is_not_copied_when_its_neighbours_change() {
                 assert_eq!(hash.remove(&name), model.remove(&name).is_some(), "seed {seed}");
             } else {
                 let value = vec![rng.u8(..); rng.choice([0, 9, 9, 9, 9, 3_000, 17_000]).unwrap()];
-                assert_eq!(
-                    hash.put(&name, &value),
-                    model.insert(name, value).is_none(),
-                    "seed {seed}"
-                );
+                let is_new = hash.put(&name, &value);
+                assert_eq!(is_new, model.insert(name, value).is_none(), "seed {seed}");
             }
             if step % 300 == 0 {
                 assert_eq!(hash.len(), model.len() + 1, "seed {seed}");
                 assert!(model.iter().all(|(name, value)| hash.get(name) == Some(value)));
-                apply_diff(&mut copy, Some(&earlier), &to_large_collection(&hash));
-                earlier = to_large_collection(&hash);
+                catch_up(&mut copy, &mut earlier, &hash);
             }
         }
         assert_eq!(hash.get(b"large").unwrap().as_ptr(), place, "seed {seed}");
@@ -151,13 +141,10 @@ fn a_hash_with_deadlines_matches_a_map_of_unexpired_fields() {
                 ),
             }
             if step % 100 == 8 {
-                apply_diff(&mut copy, Some(&earlier), &to_large_collection(&hash));
-                (earlier, now_ms) = (to_large_collection(&hash), now_ms + 1);
-                assert_eq!(
-                    copy.count_expired(now_ms),
-                    earlier.count_expired(now_ms),
-                    "seed {seed}"
-                );
+                catch_up(&mut copy, &mut earlier, &hash);
+                now_ms += 1;
+                let expired = earlier.count_expired(now_ms);
+                assert_eq!(copy.count_expired(now_ms), expired, "seed {seed}");
                 hash = hash.hide_expired_at(now_ms);
                 model.retain(|_, (_, deadline)| *deadline == 0 || *deadline > now_ms);
                 check_fields(&hash, &model);
@@ -168,10 +155,8 @@ fn a_hash_with_deadlines_matches_a_map_of_unexpired_fields() {
 
 fn check_fields(hash: &Collection<'_>, model: &BTreeMap<Vec<u8>, (Vec<u8>, u64)>) {
     for (name, (value, deadline)) in model {
-        assert_eq!(
-            hash.field(name).map(|it| (it.value, it.deadline)),
-            Some((&value[..], *deadline))
-        );
+        let found = hash.field(name).map(|it| (it.value, it.deadline));
+        assert_eq!(found, Some((&value[..], *deadline)));
     }
     let (mut scanned, mut cursor) = (Vec::new(), None);
     while cursor != Some(0) {
@@ -220,7 +205,7 @@ fn a_queue_shares_its_middle_with_an_earlier_version() {
     list.remove_range(0..1);
     list.insert(list.len(), b"job");
     let later = to_large_collection(&list);
-    assert_eq!(apply_diff(&mut copy, Some(&earlier), &later), 10 + 13);
+    assert_eq!(catch_up(&mut copy, &mut earlier.clone(), &list), 10 + 13);
     assert!((1..20_000).any(|rank| earlier.items.shared_len(rank, &later.items, rank - 1) > 400));
 }
 

@@ -114,11 +114,8 @@ impl EventRecorder {
 
     #[inline]
     pub(crate) const fn savepoint(&self) -> EventSavepoint {
-        EventSavepoint {
-            event_count: self.events.len(),
-            memory_bytes: self.memory_bytes,
-            long_message_bytes: self.long_message_bytes,
-        }
+        let Self { memory_bytes, long_message_bytes, .. } = *self;
+        EventSavepoint { event_count: self.events.len(), memory_bytes, long_message_bytes }
     }
 
     /// Discards the events recorded since `mark`.
@@ -156,11 +153,8 @@ impl EventRecorder {
         let apart = if is_apart { message.len() } else { 0 };
         self.long_message_bytes += apart;
         if self.try_reserve(channel.len() + message.len() - apart) {
-            self.events.push(Event::Message {
-                is_sharded,
-                channel: channel.to_vec(),
-                message: message.to_vec(),
-            });
+            let (channel, message) = (channel.to_vec(), message.to_vec());
+            self.events.push(Event::Message { is_sharded, channel, message });
         }
     }
 

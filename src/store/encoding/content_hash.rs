@@ -201,34 +201,31 @@ mod tests {
         assert_eq!(seen.len(), all.len());
     }
 
-    #[test]
-    fn every_bit_of_a_value_its_key_and_its_length_matter() {
+    /// Hashes zeros of each length up to 19, and 19 bytes with each single bit set. Asserts that all hashes differ.
+    fn distinct_hashes(hash: fn(&[u8]) -> u64) -> std::collections::BTreeSet<u64> {
         let bytes = [0; 19];
         let mut seen = std::collections::BTreeSet::new();
         for length in 0..=19 {
-            assert!(seen.insert(of_value(5, &bytes[..length])), "length {length}");
+            assert!(seen.insert(hash(&bytes[..length])), "length {length}");
         }
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes;
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(seen.insert(of_value(5, &flipped)), "bit {bit}");
+            assert!(seen.insert(hash(&flipped)), "bit {bit}");
         }
-        assert!(seen.insert(of_value(6, &bytes)), "another key");
+        seen
+    }
+
+    #[test]
+    fn every_bit_of_a_value_its_key_and_its_length_matter() {
+        let mut seen = distinct_hashes(|bytes| of_value(5, bytes));
+        assert!(seen.insert(of_value(6, &[0; 19])), "another key");
         let (ab, ba) = (b"word onetwo word", b"two wordword one");
         assert_ne!(of_value(5, ab), of_value(5, ba), "words have their places");
     }
 
     #[test]
     fn every_bit_and_the_length_matter() {
-        let bytes = [0; 19];
-        let mut seen = std::collections::BTreeSet::new();
-        for length in 0..=19 {
-            assert!(seen.insert(of_bytes(0, &bytes[..length])), "length {length}");
-        }
-        for bit in 0..bytes.len() * 8 {
-            let mut flipped = bytes;
-            flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(seen.insert(of_bytes(0, &flipped)), "bit {bit}");
-        }
+        distinct_hashes(|bytes| of_bytes(0, bytes));
     }
 }

@@ -142,10 +142,8 @@ impl LockIndex {
             *self.records_per_slot.entry(lock.home_slot).or_default() += 1;
             for slot in lock.other_slots().chain([lock.home_slot]) {
                 let list = &mut self.by_slot.entry(slot).or_default()[usize::from(is_exclusive)];
-                list.insert(
-                    list.partition_point(|it| it.sort_key() < lock.sort_key()),
-                    lock.clone(),
-                );
+                let position = list.partition_point(|it| it.sort_key() < lock.sort_key());
+                list.insert(position, lock.clone());
             }
             return;
         }
@@ -232,11 +230,8 @@ impl LockIndex {
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
         let kept = self.records_per_slot.keys().flat_map(|&slot| {
-            self.by_slot[&slot]
-                .iter()
-                .flatten()
-                .map(Rc::as_ref)
-                .filter(move |it| it.home_slot == slot)
+            let locks = self.by_slot[&slot].iter().flatten().map(Rc::as_ref);
+            locks.filter(move |it| it.home_slot == slot)
         });
         kept.chain(self.multi_slot.iter().map(|it| &it.0))
     }

@@ -62,11 +62,8 @@ impl SlotTables {
         }
         for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {
             let mut sizes = self.databases.sizes_by_slot.get(&slot).copied().unwrap_or_default();
-            let (order, others, records) = (
-                self.database_map(slot),
-                sum_sizes(&sizes),
-                u64::from(table.totals().record_count),
-            );
+            let (order, others) = (self.database_map(slot), sum_sizes(&sizes));
+            let records = u64::from(table.totals().record_count);
             let expiring = self.expiries.count_in_slot(slot).saturating_sub(others.1);
             sizes[0] = (table.len() as u64 - records - others.0, expiring);
             for (total, stored) in totals.iter_mut().zip(order.0).skip(1) {

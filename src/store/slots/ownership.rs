@@ -174,10 +174,10 @@ pub fn hash_of_state(slot: Slot, state: SlotState) -> u64 {
     let words = match state {
         SlotState::Absent => return 0,
         SlotState::Served => [1, 0, 0, 0],
-        SlotState::Frozen { log_index: since } => [2, since.0, 0, 0],
-        SlotState::Arriving(Import { id: since, next, hash, is_final, round_done }) => {
+        SlotState::Frozen { log_index } => [2, log_index.0, 0, 0],
+        SlotState::Arriving(Import { id, next, hash, is_final, round_done }) => {
             let code = 3 | u64::from(is_final) << 8 | u64::from(round_done) << 9;
-            [code, since.0, next, hash]
+            [code, id.0, next, hash]
         }
     };
     content_hash::of_words(STATE_HASH_SEED ^ u64::from(slot.number()), &words)

@@ -23,12 +23,8 @@ impl SlotTables {
     #[inline]
     pub fn revoke_access_if_shared(&self) {
         if let Some(slot) = self.accessible_locked_slot() {
-            let mut slot_locks = self
-                .slot_locks
-                .locks
-                .iter()
-                .filter(|it| it.slots.contains(slot) && self.is_active(it));
-            if slot_locks.nth(1).is_some() {
+            let covering = self.slot_locks.locks.iter().filter(|it| it.slots.contains(slot));
+            if covering.filter(|it| self.is_active(it)).nth(1).is_some() {
                 self.revoke_slot_access();
             }
         }

@@ -40,7 +40,7 @@ pub(super) struct ReadClock {
 
 /// The tables of all slots of a group.
 pub struct SlotTables {
-    /// The pages of slot tables. The length is always `PAGES`.
+    /// The pages of slot tables. The length is always `PAGE_COUNT`.
     pub(super) pages: Pages,
     /// The ownership state of every slot. A slot in the `Absent` state has no keys.
     pub(super) ownership: Rc<Ownership>,
@@ -56,7 +56,7 @@ pub struct SlotTables {
     pub(super) record_count: u64,
     /// The number of internal records that are markers, such as the watch marks of absent keys.
     pub(super) marker_count: u64,
-    /// The share of `bytes` used by internal records and by expiring keys.
+    /// The share of `memory_bytes` used by internal records and by expiring keys.
     pub(super) breakdown: MemoryBreakdown,
     /// The expiry index, derived from the entries.
     pub(super) expiries: Expiries,
@@ -64,7 +64,8 @@ pub struct SlotTables {
     pub(super) prepared_txns: PreparedTxnIndex,
     pub(super) locks: LockIndex,
     pub(super) slot_locks: SlotLockIndex,
-    /// The version of the last log entry that may have removed keys without updating `last_removal`. Not replicated.
+    /// The version of the last log entry that may have removed keys without updating `last_removal_version`.
+    /// Not replicated.
     last_bulk_removal: u64,
     /// The key version, time and cluster version rules of the log entry being applied.
     pub(super) context: LogContext,
@@ -286,12 +287,13 @@ impl SlotTables {
         page.map_or(0, |page| page.removal_versions[slot.position() % PAGE_SLOTS])
     }
 
-    /// Returns the version of the last log entry that may have removed keys without updating [`Self::last_removal`].
+    /// Returns the version of the last log entry that may have removed keys without updating
+    /// [`Self::last_removal_version`].
     pub const fn last_purge(&self) -> u64 {
         self.last_bulk_removal
     }
 
-    /// Records that the current log entry may remove keys without updating `last_removal`.
+    /// Records that the current log entry may remove keys without updating `last_removal_version`.
     pub const fn record_bulk_removal(&mut self) {
         self.last_bulk_removal = self.context.version;
     }
@@ -549,11 +551,8 @@ impl SlotTables {
 
     /// All entries, slot by slot, in their tables' order.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.pages
-            .iter()
-            .flatten()
-            .flat_map(|page| page.tables.iter().flatten())
-            .flat_map(Table::entries)
+        let pages = self.pages.iter().flatten();
+        pages.flat_map(|page| page.tables.iter().flatten()).flat_map(Table::entries)
     }
 
     /// Returns the entry for `name`, unless it is absent or expired.

@@ -31,14 +31,9 @@ impl SlotTables {
 
     #[inline]
     fn baseline(&self) -> SavedTotals {
+        let Self { entry_count, hash, record_count, marker_count, expired, .. } = *self;
         SavedTotals {
-            totals: [
-                self.entry_count,
-                self.hash,
-                self.record_count,
-                self.marker_count,
-                self.expired,
-            ],
+            totals: [entry_count, hash, record_count, marker_count, expired],
             memory_bytes: self.memory_bytes,
             change_count: self.key_changes.as_ref().map_or(0, |changes| changes.position()),
             event_savepoint: self.event_recorder.savepoint(),

@@ -58,10 +58,8 @@ fn a_string_its_clones_and_its_copies_match_a_vector() {
                 }
                 let rebuilt = LongString::from_bytes(&model);
                 assert_eq!(rebuilt.hash(), string.hash(), "{seed} {step}");
-                assert!(
-                    rebuilt.encode_part(None, 0, usize::MAX)
-                        == string.encode_part(None, 0, usize::MAX)
-                );
+                let encode = |it: &LongString| it.encode_part(None, 0, usize::MAX);
+                assert!(encode(&rebuilt) == encode(&string));
                 earlier = (string.clone(), model.clone());
             }
         }

@@ -204,10 +204,8 @@ mod tests {
                 let (first, fits) = (all.iter().copied().min(), |it: Expiry| it.hash % 16 == 1);
                 assert_eq!(table.first_expiry(), first, "{keys} keys, step {step}");
                 assert_eq!(table.first_deadline(), first.map_or(0, |it| it.deadline));
-                assert_eq!(
-                    table.first_expiry_where(&fits),
-                    all.into_iter().filter(|&it| fits(it)).min()
-                );
+                let first_fitting = all.into_iter().filter(|&it| fits(it)).min();
+                assert_eq!(table.first_expiry_where(&fits), first_fitting);
                 let any = table.random_expiring(rng.u64(..)).map(|at| table.entry(at).unwrap());
                 assert_eq!(any.map(|it| it.expiry() != 0), first.map(|_| true));
             }

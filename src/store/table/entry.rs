@@ -230,28 +230,19 @@ impl Entry {
     /// The value, if it is a long string.
     #[inline]
     pub fn as_long(&self) -> Option<&LongString> {
-        if let Some(BigValue::String(string)) = self.bytes.big_value() {
-            Some(string)
-        } else {
-            None
-        }
+        let BigValue::String(string) = self.bytes.big_value()? else { return None };
+        Some(string)
     }
 
     pub(crate) fn long_string_mut(&mut self) -> Option<&mut LongString> {
-        if let Some(BigValue::String(string)) = self.bytes.big_value_mut() {
-            Some(string)
-        } else {
-            None
-        }
+        let BigValue::String(string) = self.bytes.big_value_mut()? else { return None };
+        Some(string)
     }
 
     #[inline]
     pub(crate) fn as_large(&self) -> Option<&Large> {
-        if let Some(BigValue::Collection(large)) = self.bytes.big_value() {
-            Some(large)
-        } else {
-            None
-        }
+        let BigValue::Collection(large) = self.bytes.big_value()? else { return None };
+        Some(large)
     }
 
     /// Returns the number of elements if the value is a large collection.
@@ -282,11 +273,8 @@ impl Entry {
 
     #[inline]
     pub(crate) fn large_collection_mut(&mut self) -> Option<&mut Large> {
-        if let Some(BigValue::Collection(it)) = self.bytes.big_value_mut() {
-            Some(it)
-        } else {
-            None
-        }
+        let BigValue::Collection(it) = self.bytes.big_value_mut()? else { return None };
+        Some(it)
     }
 
     /// Returns a `Collection` that edits a large value in place.

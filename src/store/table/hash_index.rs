@@ -213,9 +213,8 @@ mod tests {
     fn finds_everything_while_it_widens_and_narrows() {
         let mut rng = fastrand::Rng::with_seed(1);
         let (mut index, mut hashes) = (HashIndex::default(), Vec::new());
-        for (size, is_narrow) in
-            [(6_144, true), (6_145, false), (70_000, false), (900, true), (9_000, false)]
-        {
+        let cases = [(6_144, true), (6_145, false), (70_000, false), (900, true), (9_000, false)];
+        for (size, is_narrow) in cases {
             while hashes.len() < size {
                 let hash = rng.u32(..);
                 index.push(hash, |position| hashes[position]);

@@ -85,14 +85,9 @@ pub struct IndexedTable {
 
 impl Table {
     pub(crate) fn new() -> Self {
-        let (fingerprints, entries) =
-            ([0; SMALL_TABLE_KEYS_MAX], [const { Entry::EMPTY }; SMALL_TABLE_KEYS_MAX]);
-        Self::Small(Rc::new(SmallTable {
-            fingerprints,
-            count: 0,
-            totals: Totals::default(),
-            entries,
-        }))
+        let (fingerprints, entries) = ([0; _], [const { Entry::EMPTY }; _]);
+        let table = SmallTable { fingerprints, count: 0, totals: Totals::default(), entries };
+        Self::Small(Rc::new(table))
     }
 
     #[inline]
@@ -504,8 +499,7 @@ mod tests {
     const SAMPLE_META: Meta = Meta { version: 1, expiry: 0 };
 
     /// A reference model: a plain vector in the table's order, searched linearly.
-    #[derive(Default)]
-    struct Model(Vec<(Vec<u8>, Vec<u8>)>);
+    type Model = Vec<(Vec<u8>, Vec<u8>)>;
 
     #[test]
     fn keeps_the_order_of_a_plain_vector() {
@@ -522,25 +516,25 @@ mod tests {
                 let value = rng.u32(..).to_le_bytes();
                 let name = Name::of_key(&key);
                 let at = table.find(name.hash(), name);
-                assert_eq!(at, model.0.iter().position(|(k, _)| *k == key), "step {step}");
+                assert_eq!(at, model.iter().position(|(k, _)| *k == key), "step {step}");
                 match at {
                     Some(at) if rng.u8(..8) < if growing { 1 } else { 7 } => {
                         table.remove(at);
-                        model.0.swap_remove(at);
+                        model.swap_remove(at);
                     }
                     Some(at) => {
                         table.entry_mut(at).0.set(&value, SAMPLE_META);
-                        model.0[at].1 = value.to_vec();
+                        model[at].1 = value.to_vec();
                     }
                     None if growing => {
-                        assert_eq!(table.push(name, &value, SAMPLE_META), model.0.len());
-                        model.0.push((key, value.to_vec()));
+                        assert_eq!(table.push(name, &value, SAMPLE_META), model.len());
+                        model.push((key, value.to_vec()));
                     }
                     None => {}
                 }
             }
             let held = table.entries().map(|e| (e.key().to_vec(), e.value().to_vec()));
-            assert!(held.eq(model.0), "{keys} keys");
+            assert!(held.eq(model), "{keys} keys");
         }
     }
 
@@ -557,11 +551,8 @@ mod tests {
             table.remove(0);
             assert_eq!(frozen.len(), keys);
             for (position, entry) in frozen.entries().enumerate() {
-                assert_eq!(
-                    (entry.key(), entry.value()),
-                    (&position.to_le_bytes()[..], &b"old"[..])
-                );
                 let key = position.to_le_bytes();
+                assert_eq!((entry.key(), entry.value()), (&key[..], &b"old"[..]));
                 let name = Name::of_key(&key);
                 assert_eq!(frozen.find(name.hash(), name), Some(position));
             }

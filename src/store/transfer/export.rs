@@ -118,17 +118,10 @@ impl SlotPieces {
     fn new(import_id: Index, sequence: u64, old_table: Table, new_table: &SlotExport) -> Self {
         let SlotExport { slot, table: new_table, is_frozen: is_final, slot_time, .. } =
             new_table.clone();
-        let (before, after) = (old_table.totals().content_hash, new_table.totals().content_hash);
-        let header = Header {
-            slot,
-            is_last: false,
-            is_final,
-            import_id,
-            sequence,
-            old_hash: before,
-            new_hash: after,
-            slot_time,
-        };
+        let [old_hash, new_hash] = [&old_table, &new_table].map(|it| it.totals().content_hash);
+        let is_last = false;
+        let header =
+            Header { slot, is_last, is_final, import_id, sequence, old_hash, new_hash, slot_time };
         Self { header, old_table, new_table, position: Some(Scan::Compare(0)) }
     }
 

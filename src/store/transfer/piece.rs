@@ -248,10 +248,8 @@ impl<'a> Change<'a> {
         }
         let name_of = |bytes| Name::read(flags, bytes).ok_or(PieceError::BadFlags(flags));
         let key_max = if is_long { LONG_KEY_MAX } else { KEY_MAX };
-        let key_length = read_length(
-            reader,
-            key_max + usize::from(flags & Name::FLAGS_MASK > Name::RECORD_FLAG),
-        )?;
+        let database_bytes = usize::from(flags & Name::FLAGS_MASK > Name::RECORD_FLAG);
+        let key_length = read_length(reader, key_max + database_bytes)?;
         if kind == REMOVE_TAG {
             return Ok(Self::Remove { name: name_of(reader.take(key_length)?)? });
         }
@@ -368,42 +366,23 @@ mod tests {
         let (slot, import_id) = (Slot::of_key(b"{a}"), Index(0x42));
         let (old_hash, new_hash) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
         let slot_time = WallTime(0x2122_2324_2526_2728);
-        Header {
-            slot,
-            is_last: false,
-            is_final: true,
-            import_id,
-            sequence: 3,
-            old_hash,
-            new_hash,
-            slot_time,
-        }
+        let (is_last, is_final) = (false, true);
+        Header { slot, is_last, is_final, import_id, sequence: 3, old_hash, new_hash, slot_time }
     }
 
     const PERSISTENT_META: Meta = Meta { version: 0x31, expiry: 0 };
     const EXPIRING_META: Meta = Meta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
 
     const CHANGES: [Change<'static>; 4] = [
-        Change::Put {
-            name: Name::of_key(b"{a}one"),
-            meta: PERSISTENT_META,
-            format: Format::String,
-            value: b"1",
-        },
+        put_string(Name::of_key(b"{a}one"), PERSISTENT_META, b"1"),
         Change::Remove { name: Name::of_key(b"{a}two") },
-        Change::Put {
-            name: Name::of_key(b"{a}"),
-            meta: PERSISTENT_META,
-            format: Format::String,
-            value: b"",
-        },
-        Change::Put {
-            name: Name::of_record(b"told"),
-            meta: EXPIRING_META,
-            format: Format::String,
-            value: b"OK",
-        },
+        put_string(Name::of_key(b"{a}"), PERSISTENT_META, b""),
+        put_string(Name::of_record(b"told"), EXPIRING_META, b"OK"),
     ];
+
+    const fn put_string<'a>(name: Name<'a>, meta: Meta, value: &'a [u8]) -> Change<'a> {
+        Change::Put { name, meta, format: Format::String, value }
+    }
 
     fn encoded_piece() -> Vec<u8> {
         let mut bytes = Vec::new();

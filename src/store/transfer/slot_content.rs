@@ -47,14 +47,8 @@ impl PieceSummary {
             Change::Remove { .. } => 0,
         });
         let Header { slot, sequence, is_last, old_hash, new_hash, .. } = piece.header;
-        Ok(Self {
-            slot,
-            sequence,
-            ends_round: is_last,
-            old_hash,
-            new_hash,
-            put_hash: hashes.fold(0, u64::wrapping_add),
-        })
+        let put_hash = hashes.fold(0, u64::wrapping_add);
+        Ok(Self { slot, sequence, ends_round: is_last, old_hash, new_hash, put_hash })
     }
 }
 

@@ -90,10 +90,8 @@ impl Separator {
             return Self { sort_key: order, name: SeparatorName::default() };
         }
         let common = left.name.iter().zip(name).take_while(|(one, other)| one == other).count();
-        Self {
-            sort_key: order,
-            name: SeparatorName::from_name(Item { name: &name[..=common], ..right }),
-        }
+        let name = SeparatorName::from_name(Item { name: &name[..=common], ..right });
+        Self { sort_key: order, name }
     }
 
     /// Returns a separator just above `left`, so that sort keys between the two items go to the right node.
@@ -248,11 +246,8 @@ impl Branch {
         *self = Self::from_children(self.drain_from(0));
         let separator =
             Separator { sort_key: right.sort_keys[0], name: right.children[0].0.clone() };
-        Child {
-            separator,
-            item_count: right.count_before(right.len()),
-            node: Node::Branch(Rc::new(right)),
-        }
+        let item_count = right.count_before(right.len());
+        Child { separator, item_count, node: Node::Branch(Rc::new(right)) }
     }
 
     /// Joins the child at `at` and the next one if both are sparse.

@@ -63,11 +63,8 @@ impl<'a> Item<'a> {
             None => names.nth(number),
             Some(number) => self.value.chunks(CHUNK_BYTES).nth(number),
         };
-        Some(Chunk {
-            header: ItemHeader { is_put, sort_key: self.order, name_value_lens },
-            number,
-            bytes: bytes?,
-        })
+        let header = ItemHeader { is_put, sort_key: self.order, name_value_lens };
+        Some(Chunk { header, number, bytes: bytes? })
     }
 
     #[cold]

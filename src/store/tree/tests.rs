@@ -221,9 +221,9 @@ fn a_full_block_with_full_width_sort_keys_splits_anywhere() {
             let (mut tree, mut model) = (Tree::default(), Model::new());
             // Start at sort key 0, so that the encoding's base cannot be lower and the deltas use a byte's full range.
             let orders = [0, 1].into_iter().chain((2..len as u64).map(|it| it * step));
-            orders.for_each(|order| {
-                put_in_both(&mut tree, &mut model, (order, vec![]), vec![1; size])
-            });
+            for order in orders {
+                put_in_both(&mut tree, &mut model, (order, vec![]), vec![1; size]);
+            }
             for order in [1, 2, len as u64 / 2, (len as u64 - 2) * step] {
                 let (mut tree, mut model) = (tree.clone(), model.clone());
                 put_in_both(&mut tree, &mut model, (order, vec![]), vec![2; ITEM_BYTES_MAX + 1]);

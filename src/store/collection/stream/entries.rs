@@ -109,11 +109,8 @@ impl Collection<'_> {
 
     /// Returns a cursor that looks up several nearby entries efficiently.
     pub fn entry_finder(&self) -> EntryFinder<'_> {
-        EntryFinder {
-            stream: self,
-            search_hint: SearchHint::default(),
-            name_resolver: NameResolver::new(self),
-        }
+        let name_resolver = NameResolver::new(self);
+        EntryFinder { stream: self, search_hint: SearchHint::default(), name_resolver }
     }
 
     /// Returns whether the stream has an entry with this ID.

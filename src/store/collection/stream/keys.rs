@@ -30,11 +30,8 @@ impl PackedKey {
         bytes[1..].copy_from_slice(&sequence.to_be_bytes());
         let zeros = u8::try_from(sequence.leading_zeros() / 8).expect("at most eight");
         bytes[usize::from(zeros)] = SHORT_NAME_TAG + 8 - zeros;
-        (ms < PACKABLE_ID_MS_END && id != StreamId::ZERO).then_some(Self {
-            ms,
-            bytes,
-            name_offset: zeros.into(),
-        })
+        let is_packable = ms < PACKABLE_ID_MS_END && id != StreamId::ZERO;
+        is_packable.then_some(Self { ms, bytes, name_offset: zeros.into() })
     }
 
     #[inline]

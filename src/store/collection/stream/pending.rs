@@ -89,11 +89,8 @@ impl Group {
                 self.id_table().idle_since(stream, [ms, sequence], time_ms),
             )),
             (Some(owner), Some(time_ms)) => {
-                let rows = self.timed_consumer_table().idle_since(
-                    stream,
-                    [owner.0, ms, sequence],
-                    time_ms,
-                );
+                let start = [owner.0, ms, sequence];
+                let rows = self.timed_consumer_table().idle_since(stream, start, time_ms);
                 let its = rows.take_while(move |row| row[0] == owner.0);
                 Box::new(its.map(|row| StreamId::new(row[1], row[2])).filter_map(with_delivery))
             }
@@ -221,10 +218,8 @@ impl Group {
 
     fn id_table(&self) -> RowTable<2, 6> {
         let ages = AgeSummary { section: self.section(Tag::ByIdSummary), row_age: delivery_age };
-        RowTable {
-            section: self.section(Tag::ById),
-            age_summary: self.has_time_index().then_some(ages),
-        }
+        let age_summary = self.has_time_index().then_some(ages);
+        RowTable { section: self.section(Tag::ById), age_summary }
     }
 
     const fn consumer_table(&self) -> RowTable<3, 3> {

@@ -45,11 +45,8 @@ impl Collection<'_> {
         rules: Rules,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.set_header(Header {
-            max_deleted_id: state.max_deleted_id,
-            removed: state.removed_count,
-            ..self.header()
-        });
+        let (max_deleted_id, removed) = (state.max_deleted_id, state.removed_count);
+        self.set_header(Header { max_deleted_id, removed, ..self.header() });
         state.groups.iter().try_for_each(|group| {
             self.import_group(group, rules);
             check(self)

@@ -60,7 +60,7 @@ struct RowBlock<const K: usize, const N: usize> {
     bytes: Vec<u8>,
     /// The offset of the first row in `bytes`.
     offset: usize,
-    /// The last key sought (at most `bound`), and its row's byte range, which is empty if the row is absent.
+    /// The last key sought (at most `upper`), and its row's byte range, which is empty if the row is absent.
     seek_key: [u64; K],
     row_range: Range<usize>,
     is_changed: bool,

@@ -113,11 +113,8 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
         assert_eq!(group.has_time_index(), seed != 2);
         stream.remove_group(b"g", &group);
         stream.remove_group(b"h", &neighbour);
-        assert_eq!(
-            stream.len() - NAME_PAGES.ranks(&stream).len(),
-            2,
-            "the header and the entry stay"
-        );
+        let remaining = stream.len() - NAME_PAGES.ranks(&stream).len();
+        assert_eq!(remaining, 2, "the header and the entry stay");
     }
 }
 
@@ -278,12 +275,8 @@ fn a_short_trim_is_charged_and_undone_like_single_removals() {
             large.begin_undo_log(UndoLog::new(0, SavedItems::default(), V6, None));
             (0..count / step).for_each(|_| large.remove_range(1..end));
             let trail = large.take_undo_log().unwrap();
-            let effect = (
-                sunstar_meter::total_work_used() - start,
-                trail.bytes(),
-                large.hash(),
-                large.size(),
-            );
+            let work = sunstar_meter::total_work_used() - start;
+            let effect = (work, trail.bytes(), large.hash(), large.size());
             assert_eq!(large.recomputed_hash(), large.hash());
             large.undo(*trail);
             assert_eq!([large.hash(), large.recomputed_hash()], [whole; 2]);
