@@ -115,11 +115,8 @@ impl Times {
     pub fn from_answer(answer: &[u8]) -> Option<Self> {
         let [19 | 20, rest @ ..] = answer else { return None };
         let bytes = &mut &rest.last_chunk::<{ Self::BYTES }>()?[..];
-        Some(Self {
-            now: take_word(bytes)?,
-            ran_at: take_word(bytes)?,
-            validity: Validity::take(bytes)?,
-        })
+        let (now, ran_at) = (take_word(bytes)?, take_word(bytes)?);
+        Some(Self { now, ran_at, validity: Validity::take(bytes)? })
     }
 }
 

@@ -84,10 +84,8 @@ mod tests {
         assert_eq!(added, [90, 50, 90, 90].map(slot));
 
         let read = Keepers::read(&keepers.to_bytes(), slot(50)).unwrap();
-        assert_eq!(
-            [7, 8, 80].map(|it| read.delegate_of(slot(it))),
-            [Some(slot(50)), None, Some(slot(90))]
-        );
+        let delegates = [7, 8, 80].map(|it| read.delegate_of(slot(it)));
+        assert_eq!(delegates, [Some(slot(50)), None, Some(slot(90))]);
         assert_eq!(read.represented_slots(|it| it == slot(90)), [80, 90].map(slot));
         assert_eq!(Keepers::read(&bytes_of(&[9, 9, 8, 8].map(slot)), slot(9)), None);
         assert_eq!(Keepers::read(&bytes_of(&[slot(9)]), slot(9)), None);

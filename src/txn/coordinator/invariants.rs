@@ -51,10 +51,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn check_round(&self) {
         let Self { transaction, bytes_in_flight: window, .. } = self;
         // Without the primary slot's fence, recovery could not abort a transaction whose lock it finds.
-        assert!(
-            self.round_step == Step::Ask || transaction.fence != NO_FENCE,
-            "{transaction:?} locks without a fence"
-        );
+        let is_abortable = self.round_step == Step::Ask || transaction.fence != NO_FENCE;
+        assert!(is_abortable, "{transaction:?} locks without a fence");
         let all: usize = self.requests.values().map(|it| it.len()).sum();
         let unsent: usize = self.unsent_slots.iter().map(|slot| self.requests[slot].len()).sum();
         assert!(window + unsent == all, "{transaction:?} counts {window} of {all} bytes as sent");

@@ -2,10 +2,10 @@
 //! to other slots, and they answer with *receipts* (prepare results).
 //!
 //! ```text
-//!          ┌───────── receipts ─────────┐
-//! begin ─▶ Trying ─── Needs ─▶ Preparing┘─┬ a younger one has a key ─▶ Queued ─▶ ask again
-//!            │                           └ an older one ─▶ Yielding: release all, and queue ─▶ begin again
-//!            └─ Committed ─▶ the reply; Ending: RUN, then FORGET
+//!          ┌───────────── receipts ──────────────┐
+//! begin ─▶ TryingAtPrimary ─── Needs ─▶ Preparing┘─┬ a younger one has a key ─▶ AwaitingLocks ─▶ ask again
+//!            │                                     └ an older one ─▶ Backoff: release all, and queue ─▶ begin again
+//!            └─ Committed ─▶ the reply; ApplyingDecision (RUN) ─▶ RemovingDecision (FORGET)
 //! ```
 //!
 //! A host that can *draft* the call, by running it without keys, finds its requests without asking the primary. Then only
@@ -24,6 +24,7 @@ mod host;
 mod invariants;
 mod large_replies;
 mod outage;
+mod prepare;
 mod rehearsed;
 #[cfg(test)]
 mod tests;
@@ -59,9 +60,6 @@ const RETRY_PAUSE: Micros = Micros::from_millis(5);
 
 /// How many times the pause before a new attempt doubles.
 const BACKOFF_SHIFT_MAX: u32 = 6;
-
-/// The approximate limit on request bytes in flight. Each step has the same timeout, however many are in flight.
-const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of prepare rounds per attempt. After `PREPARE_TIME_MAX`, the limit drops to `PREPARE_ROUNDS_MIN`.
 const PREPARE_ROUNDS_MAX: u32 = 1_000;
@@ -195,7 +193,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub fn begin(
         (scripts, call): (Vec<u8>, B),
         (slots, primary): (&[Slot], Option<Slot>),
-        Start { since, method, is_woken, is_shared }: Start,
+        Start { since, method: strategy, is_woken, is_shared }: Start,
         host: &mut impl Host<B>,
     ) -> Self {
         let transaction = Transaction {
@@ -210,15 +208,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let idle = Self::new_idle(transaction, host.now());
         let ticket = lock_queue_ticket(since.0, transaction.nonce);
         let params = StepParams { ticket, is_woken, is_shared, ..idle.params };
-        let mut coordinator = Self {
-            scripts,
-            call,
-            is_pinned: primary.is_some(),
-            strategy: method,
-            params,
-            lease,
-            ..idle
-        };
+        let is_pinned = primary.is_some();
+        let mut coordinator = Self { scripts, call, is_pinned, strategy, params, lease, ..idle };
         coordinator.begin_per_group(slots, host);
         coordinator.propose_timestamp(host);
         coordinator.begin_round(Micros(0), host);
@@ -421,7 +412,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let others = self.votes.iter().filter(|(slot, _)| **slot != self.transaction.home);
         let receipts = others.map(|(_, receipt)| receipt);
         add_length(&mut call, receipts.clone().map(|it| size_of::<u32>() + it.len()).sum());
-        append_prepare_results(&mut call, receipts);
+        for receipt in receipts {
+            add_length(&mut call, receipt.len());
+            call.add_piece(receipt);
+        }
         if let Some(keepers) = self.representatives() {
             call.add_bytes(&call_of([keepers.to_bytes()]));
         }
@@ -553,139 +547,6 @@ impl<B: Buffer, E> Coordinator<B, E> {
         Err(error)
     }
 
-    /// Starts a round that sends `step` to each slot in `bodies`, with that slot's payload.
-    fn begin_step(
-        &mut self,
-        step: Step,
-        bodies: impl IntoIterator<Item = (Slot, impl Into<B::Piece>)>,
-        pause: Micros,
-        host: &mut impl Host<B>,
-    ) {
-        // Reaching a further round means that slots were prepared, which counts as progress for the lock timeout.
-        if self.round_count > 0 {
-            self.conflicts.record_progress();
-        }
-        (self.round_count, self.round_step) = (self.round_count.saturating_add(1), step);
-        self.requests = bodies.into_iter().map(|(slot, body)| (slot, body.into())).collect();
-        self.begin_requests(pause, host);
-    }
-
-    fn begin_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        if self.probe_if_group_down(host) {
-            return;
-        }
-        self.unsent_slots = self.requests.keys().copied().collect();
-        (self.phase, self.sent_at, self.bytes_in_flight) = (Phase::Preparing, host.now(), 0);
-        self.send_requests(pause, host);
-    }
-
-    fn send_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        while self.bytes_in_flight < IN_FLIGHT_BYTES_MAX
-            && let Some(slot) = self.unsent_slots.pop_front()
-        {
-            self.bytes_in_flight += self.requests[&slot].len();
-            self.send_prepare(slot, pause, host);
-        }
-    }
-
-    fn send_prepare(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
-        self.renew_lease(host.now());
-        let head = match self.round_step {
-            Step::Ask => {
-                let terms =
-                    StepParams { is_provisional: self.trial_run.allows_stale_reads, ..self.params };
-                Step::Ask.on_terms(&self.transaction, &terms)
-            }
-            step if self.delegates_scripts() => {
-                [&self.scripts[..], &self.step_prefix(step)].concat()
-            }
-            step => self.step_prefix(step),
-        };
-        let (mut call, requests) = (B::from(head), &self.requests[&slot]);
-        add_length(&mut call, requests.len());
-        call.add_piece(requests);
-        self.append_last_slot_arg(&mut call, slot);
-        self.in_flight += 1;
-        if self.round_step == Step::Ask {
-            return host.read(pause, slot, call);
-        }
-        self.participants.insert(slot);
-        host.send(pause, slot, call);
-    }
-
-    /// Appends the last slot of the range that begins at `slot`, if the transaction locks ranges.
-    fn append_last_slot_arg(&self, call: &mut B, slot: Slot) {
-        if let Some(ranges) = &self.slot_ranges {
-            call.add_bytes(&call_of([ranges.last_of(slot).number().to_le_bytes()]));
-        }
-    }
-
-    fn on_prepare_reply(&mut self, slot: Slot, outcome: Told<B, E>, host: &mut impl Host<B>) {
-        let bytes = match outcome {
-            Ok(bytes) => bytes,
-            // A prepare with an unknown outcome has executed no write, so the transaction can fail with a definite timeout.
-            Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot, host),
-            // Retry via the primary slot: the real call may never make this predicted request, such as a write without
-            // memory.
-            Err(Failure::Refused(_))
-                if self.strategy == Method::Drafted
-                    && self.per_group.is_none()
-                    && self.can_retry(host) =>
-            {
-                self.stop_local_planning();
-                self.phase = Phase::Failing(None, self.transaction.home);
-                return;
-            }
-            Err(Failure::Refused(_))
-                if self.reply_mode == ReplyMode::TrialRun && self.can_retry(host) =>
-            {
-                return self.fall_back_to_log();
-            }
-            Err(error) if self.round_step == Step::Ask => {
-                return self.fail_attempt(error, slot, host);
-            }
-            Err(error) => return self.on_rejection(error, slot, host),
-        };
-        match Answer::read(&bytes) {
-            Some(Answer::Receipt(receipt)) => {
-                self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                match (self.round_step, &mut self.trial_run.plan) {
-                    (Step::Hold, _) => _ = self.votes.insert(slot, B::share(&bytes, receipt)),
-                    _ if receipt.is_empty() => {}
-                    (_, Some(plan)) => {
-                        plan.is_stale = true;
-                        host.note(Event::Met(slot));
-                    }
-                    (_, None) => self.trial_run.read_results.push((slot, receipt.to_vec())),
-                }
-                self.locked_slots.extend((self.round_step != Step::Ask).then_some(slot));
-                if let Some(timing) = Times::from_answer(&bytes) {
-                    host.note(Event::Dated(timing.now, self.sent_at));
-                    self.params.validity = self.params.validity.and(timing.validity);
-                }
-                self.send_requests(Micros(0), host);
-            }
-            // The group does not own part of the slot range, so split it. The next round prepares the shorter ranges.
-            Some(Answer::Lacks(lacked)) => {
-                self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                self.slot_ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
-                self.send_requests(Micros(0), host);
-            }
-            Some(Answer::Foreign) if self.per_group.is_some() => self.on_reject(&bytes, host),
-            Some(Answer::Draining) => {
-                self.locked_slots.insert(slot);
-                self.on_lock_conflict(slot, &bytes, host);
-            }
-            Some(Answer::Busy(_)) => {
-                if !self.locked_slots.contains(&slot) {
-                    self.participants.remove(&slot);
-                }
-                self.on_lock_conflict(slot, &bytes, host);
-            }
-            _ => self.fail_attempt(Failure::TimedOut, slot, host),
-        }
-    }
-
     /// Returns whether a rejection came early enough to try another method. A slow rejection means that the group is
     /// unavailable, so a retry would take just as long.
     fn can_retry(&self, host: &impl Host<B>) -> bool {
@@ -788,16 +649,6 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn send(&mut self, slot: Slot, step: Step, host: &mut impl Host<B>) {
         self.in_flight += 1;
         host.send(Micros(0), slot, step.of(&self.transaction).into());
-    }
-}
-
-fn append_prepare_results<'a, B: Buffer<Piece: 'a>>(
-    call: &mut B,
-    receipts: impl Iterator<Item = &'a B::Piece>,
-) {
-    for receipt in receipts {
-        add_length(call, receipt.len());
-        call.add_piece(receipt);
     }
 }
 

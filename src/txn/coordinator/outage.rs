@@ -56,14 +56,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Returns whether steps are in flight and none of them can commit the transaction.
     const fn can_abort(&self) -> bool {
+        use Phase::{AwaitingLocks, Backoff, Failing, Preparing, Probing};
         self.in_flight > 0
             && matches!(
                 self.phase,
-                Phase::Preparing
-                    | Phase::AwaitingLocks
-                    | Phase::Failing(..)
-                    | Phase::Backoff(_)
-                    | Phase::Probing(_)
+                Preparing | AwaitingLocks | Failing(..) | Backoff(_) | Probing(_)
             )
     }
 

@@ -36,34 +36,28 @@ impl Host<Vec<u8>> for RecordingHost {
     }
 }
 
+type TestCoordinator = Coordinator<Vec<u8>, ()>;
+
+fn begin_two_slot_delete() -> (TestCoordinator, RecordingHost, [Slot; 2]) {
+    let (mut host, slots) = (RecordingHost::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
+    let (since, method) = (sunstar_base::WallTime(1), Method::Tried);
+    let start = Start { since, method, is_woken: false, is_shared: false };
+    let call = (Vec::new(), call_of(["DEL", "a", "b"]));
+    (Coordinator::begin(call, (&slots, None), start, &mut host), host, slots)
+}
+
 #[test]
 fn a_long_host_suspension_does_not_inflate_the_lease() {
-    let (mut host, slots) = (RecordingHost::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
-    let (call, how) = (
-        (Vec::new(), call_of(["DEL", "a", "b"])),
-        Start {
-            since: sunstar_base::WallTime(1),
-            method: Method::Tried,
-            is_woken: false,
-            is_shared: false,
-        },
-    );
-    let mut coordinator = Coordinator::<_, ()>::begin(call, (&slots, None), how, &mut host);
+    let (mut coordinator, mut host, slots) = begin_two_slot_delete();
     host.now = host.now + Micros::from_secs(3_600);
     coordinator.take(slots[0], Ok(Answer::Needs(0, vec![(slots[1], b"")]).to_bytes()), &mut host);
     let [_, b"HOLD", mut named, _] = arguments_of(&host.sent[1]).unwrap()[..] else { panic!() };
     assert_eq!(Transaction::take(&mut named).unwrap().lease_ms, 12_000);
 }
 
-type TestCoordinator = Coordinator<Vec<u8>, ()>;
-
 /// Returns a two-slot transaction after `count` steps were answered, checking its invariants after each.
 fn coordinator_after_steps(count: usize) -> TestCoordinator {
-    let (mut host, [a, b]) = (RecordingHost::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
-    let (since, method) = (sunstar_base::WallTime(1), Method::Tried);
-    let how = Start { since, method, is_woken: false, is_shared: false };
-    let call = (Vec::new(), call_of(["DEL", "a", "b"]));
-    let mut coordinator = TestCoordinator::begin(call, (&[a, b], None), how, &mut host);
+    let (mut coordinator, mut host, [a, b]) = begin_two_slot_delete();
     let answers = [
         (a, Answer::Needs(0, vec![(b, b"request")]).to_bytes()),
         (b, Answer::Receipt(b"receipt").to_bytes()),
@@ -81,9 +75,8 @@ fn coordinator_after_steps(count: usize) -> TestCoordinator {
 #[test]
 fn the_invariants_hold_to_the_end_and_catch_each_breach() {
     type Breach = fn(&mut TestCoordinator);
-    assert!(
-        coordinator_after_steps(4).is_forgetting() && coordinator_after_steps(5).has_released()
-    );
+    assert!(coordinator_after_steps(4).is_forgetting());
+    assert!(coordinator_after_steps(5).has_released());
     let breaches: [(usize, Breach, &str); 9] = [
         (2, |it| it.participants.clear(), "would not release"),
         (1, |it| it.slot_ranges = Some(SlotRanges::new([], Slot::default())), "not the oldest"),

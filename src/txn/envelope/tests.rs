@@ -2,6 +2,7 @@
 
 use sunstar_base::call::{arguments_of, call_of};
 
+use super::StepCall::{Commit, Prepare, ReadAfter, Stage, Try};
 use super::*;
 use crate::dating::Validity;
 
@@ -36,20 +37,16 @@ fn prefix(step: Step) -> Vec<u8> {
 
 #[test]
 fn every_step_round_trips() {
-    let attempt = |header, locks_primary| StepCall::Try {
+    let attempt = |header, locks_primary| Try {
         header,
         locks_primary,
         votes: b"r",
         delegates: b"",
         call: GET,
     };
-    let commit = |extent| StepCall::Commit {
-        header: HEADER,
-        written: b"w",
-        commit_calls: b"c",
-        body: b"b",
-        extent,
-    };
+    let commit =
+        |extent| Commit { header: HEADER, written: b"w", commit_calls: b"c", body: b"b", extent };
+    let range = SlotExtent::Range(SLOT);
     let without_terms = Header { terms: None, ..HEADER };
     let cases: [(Vec<u8>, CallArgs<'_>, StepCall<'_>); 20] = [
         (Step::Local.head(), GET, StepCall::RunIfLocal(GET)),
@@ -59,25 +56,17 @@ fn every_step_round_trips() {
         (
             Step::Past.head(),
             &[b"", b"GET", b"k"],
-            StepCall::ReadAfter { awaited_locks: Some(b""), call: GET },
+            ReadAfter { awaited_locks: Some(b""), call: GET },
         ),
         (Step::Within.of_claim(7), GET, StepCall::UnderLock { nonce: Some(7), call: GET }),
         (Step::Release.of_claim(7), &[], StepCall::UnlockPipeline(7)),
         (Step::Claim.of_claim(7), &[b"keys"], StepCall::LockPipeline(7, b"keys")),
         (Step::Try.of(&TRANSACTION), &[b"r", b"GET", b"k"], attempt(without_terms, false)),
         (prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
-        (prefix(Step::Hold), &[b"r"], StepCall::Stage(HEADER, b"r", SlotExtent::Slot)),
-        (
-            prefix(Step::Hold),
-            &[b"r", ENCODED_LAST_SLOT],
-            StepCall::Stage(HEADER, b"r", SlotExtent::Range(SLOT)),
-        ),
+        (prefix(Step::Hold), &[b"r"], Stage(HEADER, b"r", SlotExtent::Slot)),
+        (prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], Stage(HEADER, b"r", range)),
         (prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", SlotExtent::Slot)),
-        (
-            prefix(Step::Prepare),
-            &[b"b", ENCODED_LAST_SLOT],
-            StepCall::Prepare(HEADER, b"b", SlotExtent::Range(SLOT)),
-        ),
+        (prefix(Step::Prepare), &[b"b", ENCODED_LAST_SLOT], Prepare(HEADER, b"b", range)),
         (prefix(Step::Commit), &[b"w", b"c", b"b"], commit(SlotExtent::Slot)),
         (prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(SlotExtent::Malformed)),
         (Step::Run.of(&TRANSACTION), &[], StepCall::Apply(TRANSACTION)),
@@ -126,11 +115,7 @@ fn logged_bytes_keep_their_meaning() {
         \x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x05\
         \x09\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x01";
     assert_eq!(prefix(Step::Hold), hold);
-    assert_decodes(
-        hold.to_vec(),
-        &[b"r"],
-        Envelope::Step(StepCall::Stage(HEADER, b"r", SlotExtent::Slot)),
-    );
+    assert_decodes(hold.to_vec(), &[b"r"], Envelope::Step(Stage(HEADER, b"r", SlotExtent::Slot)));
 
     let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
     assert_eq!(LockOp::LeaveQueue.encode(&[ENCODED_SEVEN]), leave);
@@ -145,11 +130,8 @@ fn logged_bytes_keep_their_meaning() {
         assert_eq!(Step::named(name.as_bytes()).map(|step| step as usize), Some(number), "{name}");
     }
     for (number, name) in "QUEUE AWAIT LEAVE TAKE WATCH UNWATCH".split(' ').enumerate() {
-        assert_eq!(
-            LockOp::parse(name.as_bytes()).map(|verb| verb as usize),
-            Some(number),
-            "{name}"
-        );
+        let parsed = LockOp::parse(name.as_bytes()).map(|verb| verb as usize);
+        assert_eq!(parsed, Some(number), "{name}");
     }
 }
 
@@ -186,15 +168,12 @@ fn a_malformed_call_is_no_ordinary_command() {
 
 #[test]
 fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
-    let (grouped, header) = (
-        |step: Step| step.grouped(&TRANSACTION, &STEP_PARAMS),
-        Header { is_grouped: true, ..HEADER },
-    );
-    let attempt =
-        StepCall::Try { header, locks_primary: true, votes: b"r", delegates: b"k", call: GET };
+    let grouped = |step: Step| step.grouped(&TRANSACTION, &STEP_PARAMS);
+    let header = Header { is_grouped: true, ..HEADER };
+    let attempt = Try { header, locks_primary: true, votes: b"r", delegates: b"k", call: GET };
     let cases: [(Step, CallArgs<'_>, StepCall<'_>); 5] = [
         (Step::TryHolding, &[b"r", b"k", b"GET", b"k"], attempt),
-        (Step::Hold, &[b"r"], StepCall::Stage(header, b"r", SlotExtent::Slot)),
+        (Step::Hold, &[b"r"], Stage(header, b"r", SlotExtent::Slot)),
         (Step::Hold, &[b"r", ENCODED_LAST_SLOT], StepCall::Malformed(None)),
         (Step::Ask, &[b"b"], StepCall::Malformed(None)),
         (Step::Run, &[], StepCall::Malformed(None)),
