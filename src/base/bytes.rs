@@ -260,9 +260,8 @@ mod tests {
 
     #[test]
     fn only_large_full_buffers_are_moved_without_copying() {
-        for (length, capacity, is_adopted) in
-            [(4099, 4147, true), (4099, 8192, false), (99, 99, false)]
-        {
+        let cases = [(4099, 4147, true), (4099, 8192, false), (99, 99, false)];
+        for (length, capacity, is_adopted) in cases {
             let (mut buffer, text) = (AlignedBuf::with_capacity(capacity), vec![7; length]);
             buffer.extend_from_slice(&text);
             let address = buffer.as_ptr();

@@ -87,20 +87,9 @@ mod tests {
 
     #[test]
     fn non_canonical_text_is_rejected() {
-        for bad in [
-            &b""[..],
-            b"-",
-            b"+1",
-            b"-0",
-            b"00",
-            b"01",
-            b" 1",
-            b"1 ",
-            b"0x1",
-            b"\xff",
-            b"9223372036854775808",
-            b"99999999999999999999",
-        ] {
+        let malformed = [&b""[..], b"-", b"+1", b"-0", b"00", b"01", b" 1", b"1 ", b"0x1", b"\xff"];
+        let too_large: [&[u8]; 2] = [b"9223372036854775808", b"99999999999999999999"];
+        for bad in malformed.into_iter().chain(too_large) {
             assert_eq!(read(bad), None, "{bad:?}");
         }
     }

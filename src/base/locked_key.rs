@@ -67,13 +67,10 @@ mod tests {
     fn key_conflicts_with_itself_and_its_whole_slot() {
         let [low, high] = [3, 9].map(|number| Slot::new(number).unwrap());
         let others = [LockedKey::of_key(low, b"a"), LockedKey::whole(high)];
-        assert!(
-            LockedKey::of_key(low, b"a").meets(&others)
-                && !LockedKey::of_key(low, b"b").meets(&others)
-        );
-        assert!(
-            LockedKey::whole(low).meets(&others) && LockedKey::of_key(high, b"b").meets(&others)
-        );
+        assert!(LockedKey::of_key(low, b"a").meets(&others));
+        assert!(!LockedKey::of_key(low, b"b").meets(&others));
+        assert!(LockedKey::whole(low).meets(&others));
+        assert!(LockedKey::of_key(high, b"b").meets(&others));
         assert!(!LockedKey::whole(Slot::default()).meets(&others));
         assert_eq!(locked_keys_of(&bytes_of(&others)).unwrap(), others);
         assert_eq!(locked_keys_of(&bytes_of(&[others[1], others[0]])), None);

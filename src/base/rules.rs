@@ -292,7 +292,7 @@ rules! {
             /// Whether a node suspends a closed connection's blocked commands on all its cores, so that gateways need
             /// no connection per core.
             relays_hang_ups,
-            /// Whether two counters, such as a request ID and a slot, are hashed separately instead of being XORed first.
+            /// Whether two counters, such as a request ID and a slot, are hashed separately, not combined by XOR first.
             hashes_counters_apart,
             /// Whether a transaction that reads a TTL uses a time no earlier than when its keys were locked.
             dates_remaining_lifetimes,
@@ -323,9 +323,7 @@ mod tests {
             |rules| rules.knows_commands_of(ClusterVersion::FIFTH),
         ];
         assert_eq!(rules.map(first_with), [2, 3, 4, 5, 6, 5]);
-        assert_eq!(
-            versions.map(ClusterVersion::undoes_calls),
-            [false, false, false, true, true, true]
-        );
+        let undoes_calls = versions.map(ClusterVersion::undoes_calls);
+        assert_eq!(undoes_calls, [false, false, false, true, true, true]);
     }
 }

@@ -57,9 +57,8 @@ mod tests {
 
     #[test]
     fn slot_ranges_round_trip() {
-        for (text, runs) in
-            [("0-99,200", vec![(0, 99), (200, 200)]), ("16383", vec![(16_383, 16_383)])]
-        {
+        let cases = [("0-99,200", vec![(0, 99), (200, 200)]), ("16383", vec![(16_383, 16_383)])];
+        for (text, runs) in cases {
             assert_eq!(parse(text), Ok(runs.clone()));
             assert_eq!(format(&runs), text);
         }

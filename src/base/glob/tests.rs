@@ -51,11 +51,8 @@ fn results_match_the_backtracking_reference() {
     };
     for _ in 0..100_000 {
         let (pattern, text) = (word(ALPHABET, 9), word(ALPHABET, 4));
-        assert_eq!(
-            matches(&pattern, &text),
-            backtracking_match(&pattern, &text),
-            "{pattern:?} {text:?}"
-        );
+        let expected = backtracking_match(&pattern, &text);
+        assert_eq!(matches(&pattern, &text), expected, "{pattern:?} {text:?}");
     }
 }
 

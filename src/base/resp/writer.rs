@@ -268,13 +268,9 @@ mod tests {
             writer.verbatim("hi");
             String::from_utf8(out).expect("text")
         };
-        assert_eq!(
-            write(Protocol::Resp2),
-            "*2\r\n$1\r\nk\r\n*2\r\n$-1\r\n:1\r\n:-12\r\n-ERR a  b\r\n$2\r\nhi\r\n"
-        );
-        assert_eq!(
-            write(Protocol::Resp3),
-            "%1\r\n$1\r\nk\r\n~2\r\n_\r\n#t\r\n:-12\r\n-ERR a  b\r\n=6\r\ntxt:hi\r\n"
-        );
+        let resp2 = "*2\r\n$1\r\nk\r\n*2\r\n$-1\r\n:1\r\n:-12\r\n-ERR a  b\r\n$2\r\nhi\r\n";
+        assert_eq!(write(Protocol::Resp2), resp2);
+        let resp3 = "%1\r\n$1\r\nk\r\n~2\r\n_\r\n#t\r\n:-12\r\n-ERR a  b\r\n=6\r\ntxt:hi\r\n";
+        assert_eq!(write(Protocol::Resp3), resp3);
     }
 }
