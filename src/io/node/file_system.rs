@@ -97,8 +97,17 @@ pub(super) fn create_durable_file(path: &Path) -> io::Result<File> {
     direct_io::open(File::options().write(true), libc::O_DSYNC, path)
 }
 
-/// Allocates and writes a small file like a log segment, to detect whether direct I/O works.
+/// Detects whether direct I/O works. A positive result must repeat: the first probe may page in the program's own
+/// code, and `is_cached` takes those disk reads for reads of the file.
 fn probe_write_path(path: &Path) -> io::Result<WritePath> {
+    match probe_once(path)? {
+        WritePath::Direct => probe_once(path),
+        other => Ok(other),
+    }
+}
+
+/// Allocates and writes a small file like a log segment, and checks whether the write bypassed the page cache.
+fn probe_once(path: &Path) -> io::Result<WritePath> {
     // A crash may have left the probe file behind.
     let _ = fs::remove_file(path);
     let (mut file, mut memory) = (create_durable_file(path)?, BlockMemory::default());
