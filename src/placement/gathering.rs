@@ -108,11 +108,8 @@ pub(crate) mod tests {
     const SATURATED: Layout = Layout::Outgrown { busy_percent: 99, throughput_percent: 400 };
 
     pub(crate) fn node(id: u64) -> NodeInfo {
-        NodeInfo {
-            id: NodeId(id),
-            client_address: format!("n{id}:1"),
-            peer_address: format!("n{id}:2"),
-        }
+        let (client_address, peer_address) = (format!("n{id}:1"), format!("n{id}:2"));
+        NodeInfo { id: NodeId(id), client_address, peer_address }
     }
 
     pub(crate) fn consolidated_master(nodes: u32, cores: u32) -> Master {

@@ -51,7 +51,7 @@ pub struct MasterParts {
     pub next_group: GroupId,
     /// See [`Master::users`].
     pub users: UserTable,
-    /// See [`Master::recovery`].
+    /// See [`Master::pending_recovery`].
     pub recovery: Option<Vec<GroupId>>,
     /// See [`Master::policy`].
     pub policy: Policy,
@@ -262,4 +262,4 @@ impl Master {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

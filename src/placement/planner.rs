@@ -97,21 +97,16 @@ mod tests {
 
     #[test]
     fn steady_load_spreads_the_slots_once() {
-        assert_eq!(
-            layout_changes(consolidated_master(3, 4), |_, id| Some(saturated_load(id, 4))),
-            [(6, "outgrown")]
-        );
+        let steady = |_, id| Some(saturated_load(id, 4));
+        assert_eq!(layout_changes(consolidated_master(3, 4), steady), [(6, "outgrown")]);
     }
 
     #[test]
     fn load_spikes_and_silent_nodes_do_not_spread_slots() {
         let bursts = |second, id| Some(saturated_load(id, if second % 8 == 0 { 1 } else { 4 }));
         assert_eq!(layout_changes(consolidated_master(3, 4), bursts), []);
-        assert_eq!(
-            layout_changes(consolidated_master(3, 4), |second, id| (id != 3 || second == 0)
-                .then(|| saturated_load(id, 4))),
-            []
-        );
+        let third_is_silent = |second, id| (id != 3 || second == 0).then(|| saturated_load(id, 4));
+        assert_eq!(layout_changes(consolidated_master(3, 4), third_is_silent), []);
     }
 
     #[test]

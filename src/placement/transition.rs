@@ -39,16 +39,15 @@ mod tests {
     use sunstar_base::WallTime;
 
     use super::*;
+    use crate::Master;
     use crate::gathering::tests::node;
-    use crate::{Command, Master};
+    use crate::master::tests::join;
 
     #[test]
     fn slots_gained_by_one_group_are_lost_by_another() {
         let mut master = Master::new(ShardMap::initial(vec![node(1)], 3).expect("valid"));
         let before = master.latest().clone();
-        master
-            .apply(&Command::Join { groups: 1, lanes: 1, incarnations: vec![] }, WallTime(0))
-            .expect("accepted");
+        master.apply(&join(1, 1), WallTime(0)).expect("accepted");
         let after = master.latest();
         let of = |group| SlotTransition::between_maps(&before, after, GroupId(group));
         assert_eq!(of(4).gained.len(), 4096);

@@ -3,20 +3,12 @@ use sunstar_base::GroupId;
 use super::*;
 
 fn all_assignments(items: usize, holders: &[u8]) -> Vec<Vec<u8>> {
-    let mut ways = vec![Vec::new()];
-    for _ in 0..items {
-        let longer = |way: &Vec<u8>| {
-            holders.iter().map(|&holder| [&way[..], &[holder]].concat()).collect::<Vec<_>>()
-        };
-        ways = ways.iter().flat_map(longer).collect();
-    }
-    ways
+    cartesian_product(&vec![holders.to_vec(); items])
 }
 
 fn is_even(owners: &[u8], holders: &[u8]) -> bool {
     let count = |holder: &u8| owners.iter().map(|owner| usize::from(owner == holder)).sum();
-    let counts: Vec<usize> = holders.iter().map(count).collect();
-    counts.iter().max().expect("some") - counts.iter().min().expect("some") <= 1
+    max_minus_min(holders.iter().map(count)) <= 1
 }
 
 fn moves(before: &[u8], after: &[u8]) -> usize {
@@ -176,11 +168,8 @@ fn subsets(nodes: &[u64], count: usize) -> Vec<Vec<u64>> {
 fn cartesian_product<T: Clone>(options: &[Vec<T>]) -> Vec<Vec<T>> {
     let mut all = vec![Vec::new()];
     for option in options {
-        let longer = |way: &Vec<T>| {
-            let way = way.clone();
-            option.iter().map(move |item| [&way[..], std::slice::from_ref(item)].concat()).collect()
-        };
-        all = all.iter().flat_map(|way| -> Vec<Vec<T>> { longer(way) }).collect();
+        let pairs = all.iter().flat_map(|way: &Vec<T>| option.iter().map(move |item| (way, item)));
+        all = pairs.map(|(way, item)| [&way[..], std::slice::from_ref(item)].concat()).collect();
     }
     all
 }
@@ -212,16 +201,11 @@ fn spread_replicas_moves_the_fewest_replicas() {
         let before: Vec<GroupInfo> = (1..=4).map(one).collect();
         for nodes in [&[1, 2, 3, 4][..], &[1, 2, 3, 4, 5], &[2, 3, 4], &[1, 3, 4, 5], &[2, 3]] {
             let mut after = before.clone();
-            spread_replicas(
-                &mut after,
-                &nodes.iter().copied().map(NodeId).collect::<Vec<_>>(),
-                &Policy { replicas: 2, ..Policy::default() },
-                &BTreeMap::new(),
-            );
-            assert!(
-                max_minus_min(nodes.iter().map(|&node| replica_count(&after, node))) <= 1,
-                "{after:?}"
-            );
+            let ids: Vec<_> = nodes.iter().copied().map(NodeId).collect();
+            let policy = Policy { replicas: 2, ..Policy::default() };
+            spread_replicas(&mut after, &ids, &policy, &BTreeMap::new());
+            let counts = nodes.iter().map(|&node| replica_count(&after, node));
+            assert!(max_minus_min(counts) <= 1, "{after:?}");
             let added = after.iter().zip(&before).map(|(after, before)| {
                 after.members.iter().filter(|member| !before.members.contains(member)).count()
             });

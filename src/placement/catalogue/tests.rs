@@ -6,13 +6,8 @@ const HOUR_MS: u64 = 3_600_000;
 const NEWEST_VERSION: ClusterVersion = ClusterVersion::NEWEST;
 
 fn schedule_change(to: &str, keep: u32, keep_s: u32) -> CatalogueChange {
-    CatalogueChange::Schedule(Some(Schedule {
-        to: to.into(),
-        every_s: 3_600,
-        keep,
-        keep_s,
-        since_ms: 0,
-    }))
+    let schedule = Schedule { to: to.into(), every_s: 3_600, keep, keep_s, since_ms: 0 };
+    CatalogueChange::Schedule(Some(schedule))
 }
 
 fn hourly_catalogue(keep: u32, keep_s: u32) -> Catalogue {
@@ -25,13 +20,8 @@ fn hourly_catalogue(keep: u32, keep_s: u32) -> Catalogue {
 /// Returns a change that records the backup with this `number`.
 fn backup_change(number: u32, cut_ms: Option<u64>, bytes: u64) -> CatalogueChange {
     let location = BackupName::next_after(&[], "2026-01-01T00:00:00.000Z", number).path_in("/b");
-    CatalogueChange::Note(BackupEntry {
-        location,
-        node: Some(NodeId(1)),
-        cut_ms,
-        bytes,
-        ..BackupEntry::default()
-    })
+    let node = Some(NodeId(1));
+    CatalogueChange::Note(BackupEntry { location, node, cut_ms, bytes, ..BackupEntry::default() })
 }
 
 /// Records a complete backup in each of `hours`, numbered by its hour.
@@ -91,11 +81,8 @@ fn a_clock_jump_expires_no_extra_backups() {
 fn unverified_backups_do_not_expire_older_ones() {
     let mut catalogue = hourly_catalogue(2, 0);
     for second in 0..4 {
-        add_unverified(
-            &mut catalogue,
-            &format!("/b/2026-01-01T00-00-0{second}.000Z"),
-            Some(NodeId(1)),
-        );
+        let location = format!("/b/2026-01-01T00-00-0{second}.000Z");
+        add_unverified(&mut catalogue, &location, Some(NodeId(1)));
     }
     add_backups(&mut catalogue, [2]);
     assert_eq!(expired_hours(&catalogue), [0; 0]);
@@ -130,10 +117,8 @@ fn a_discarded_backup_is_never_listed_again() {
     catalogue.apply(&backup_change(1, None, 0), 2 * HOUR_MS, NEWEST_VERSION);
     assert!(!catalogue.accepts_change(&discard), "no later one is complete");
     add_backups(&mut catalogue, [3]);
-    assert!(
-        !catalogue.accepts_change(&backup_change(3, None, 9))
-            && !catalogue.accepts_change(&backup_change(3, None, 0))
-    );
+    assert!(!catalogue.accepts_change(&backup_change(3, None, 9)));
+    assert!(!catalogue.accepts_change(&backup_change(3, None, 0)));
     assert!(catalogue.apply(&discard, 4 * HOUR_MS, NEWEST_VERSION));
     assert!(!catalogue.apply(&complete, 4 * HOUR_MS, NEWEST_VERSION));
     catalogue.backups.remove(0);
@@ -150,10 +135,8 @@ fn a_schedule_inside_a_backup_is_rejected() {
         catalogue.check_not_nested(&Schedule { to: to.into(), ..Schedule::default() }).is_ok()
     };
     let inner = format!("{}/x", catalogue.backups[0].location);
-    assert_eq!(
-        ["/b", "/", "/hand2", "/hand/", &inner].map(is_apart),
-        [true, true, true, false, false]
-    );
+    let locations = ["/b", "/", "/hand2", "/hand/", &inner];
+    assert_eq!(locations.map(is_apart), [true, true, true, false, false]);
 }
 
 #[test]

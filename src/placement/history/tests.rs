@@ -1,17 +1,10 @@
 use super::*;
+use crate::master::tests::{join, new_master};
 use crate::{Command, Master, MasterParts};
-
-fn new_master(groups: u32) -> Master {
-    let node = |id| {
-        let (client_address, peer_address) = (format!("host{id}:1"), format!("host{id}:2"));
-        NodeInfo { id: NodeId(id), client_address, peer_address }
-    };
-    Master::new(ShardMap::initial((1..=4).map(node).collect(), groups).expect("valid"))
-}
 
 #[test]
 fn scattered_moves_evict_the_oldest_history() {
-    let mut master = new_master(2);
+    let mut master = new_master(4, 2);
     // Moving every second slot produces the maximum number of ranges.
     let slots: Vec<Slot> = Slot::all().filter(|slot| slot.number() % 2 == 0).collect();
     for turn in 0..100 {
@@ -27,7 +20,7 @@ fn scattered_moves_evict_the_oldest_history() {
 
 #[test]
 fn history_is_limited_to_epochs_max() {
-    let mut master = new_master(1);
+    let mut master = new_master(4, 1);
     for turn in 0..EPOCHS_MAX as u64 {
         let node = NodeId(1);
         let command = if turn % 2 == 0 { Command::Drain(node) } else { Command::Undrain(node) };
@@ -42,11 +35,9 @@ fn history_is_limited_to_epochs_max() {
 
 #[test]
 fn history_describes_each_change() {
-    let mut master = new_master(2);
+    let mut master = new_master(4, 2);
     let first = master.latest().clone();
-    master
-        .apply(&Command::Join { groups: 1, lanes: 1, incarnations: vec![] }, WallTime(5))
-        .expect("accepted");
+    master.apply(&join(1, 1), WallTime(5)).expect("accepted");
     master.apply(&Command::Leave { groups: vec![GroupId(1)] }, WallTime(7)).expect("accepted");
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
     let told: Vec<_> = master
@@ -65,10 +56,8 @@ fn history_describes_each_change() {
 /// A history received from another node is validated by undoing all of it.
 #[test]
 fn a_history_that_does_not_lead_to_the_map_is_refused() {
-    let mut master = new_master(2);
-    master
-        .apply(&Command::Join { groups: 1, lanes: 1, incarnations: vec![] }, WallTime(5))
-        .expect("accepted");
+    let mut master = new_master(4, 2);
+    master.apply(&join(1, 1), WallTime(5)).expect("accepted");
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
     let parts = MasterParts {
         policy: crate::Policy::default(),

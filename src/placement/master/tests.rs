@@ -6,14 +6,15 @@ use super::*;
 use crate::{META, NodeInfo, PolicyChange, REPLICAS};
 
 fn node_info(id: u64) -> NodeInfo {
-    NodeInfo {
-        id: NodeId(id),
-        client_address: format!("host{id}:1"),
-        peer_address: format!("host{id}:2"),
-    }
+    let (client_address, peer_address) = (format!("host{id}:1"), format!("host{id}:2"));
+    NodeInfo { id: NodeId(id), client_address, peer_address }
 }
 
-fn new_master(nodes: u64, groups: u32) -> Master {
+pub(crate) fn join(groups: u32, lanes: u16) -> Command {
+    Command::Join { groups, lanes, incarnations: vec![] }
+}
+
+pub(crate) fn new_master(nodes: u64, groups: u32) -> Master {
     let nodes = (1..=nodes).map(node_info).collect();
     Master::new(ShardMap::initial(nodes, groups).expect("valid"))
 }
@@ -36,19 +37,13 @@ fn replica_count(master: &Master, node: u64) -> usize {
 #[test]
 fn slots_stay_balanced_as_groups_join_and_leave() {
     let mut master = new_master(3, 3);
-    assert_eq!(
-        apply(&mut master, &Command::Join { groups: 2, lanes: 1, incarnations: vec![] }),
-        Ok(2)
-    );
+    assert_eq!(apply(&mut master, &join(2, 1)), Ok(2));
     assert_eq!(slot_counts(&master), [3277, 3277, 3277, 3277, 3276]);
     assert_eq!(apply(&mut master, &Command::Leave { groups: vec![GroupId(1), GroupId(4)] }), Ok(3));
     assert_eq!(slot_counts(&master), [0, 5462, 5461, 0, 5461]);
     assert_eq!(master.latest().leaving, [GroupId(1), GroupId(4)].into());
     assert_eq!(apply(&mut master, &Command::Forget(GroupId(4))), Ok(4));
-    assert_eq!(
-        apply(&mut master, &Command::Join { groups: 1, lanes: 1, incarnations: vec![] }),
-        Ok(5)
-    );
+    assert_eq!(apply(&mut master, &join(1, 1)), Ok(5));
     assert_eq!(master.latest().groups.last().map(|group| group.id), Some(GroupId(6)), "a new id");
 }
 
@@ -60,8 +55,7 @@ fn leaders_of_new_groups_are_spread_over_cores() {
     {
         let mut master = new_master(nodes, u32::try_from(nodes).expect("few") * cores);
         for _ in 0..40 / at_once {
-            let join = Command::Join { groups: at_once, lanes: 1, incarnations: vec![] };
-            apply(&mut master, &join).expect("accepted");
+            apply(&mut master, &join(at_once, 1)).expect("accepted");
         }
         let mut led = vec![vec![0; cores as usize]; usize::try_from(nodes).expect("few")];
         for group in &master.latest().groups {
@@ -120,10 +114,8 @@ fn a_lane_keeps_its_manual_leader_until_a_full_rebalance() {
     for (is_pinned, leaders) in [(true, [1, 3]), (false, [1, 2])] {
         let mut master = master.clone();
         let pins = Vec::from_iter(is_pinned.then_some((GroupId(1), true)));
-        _ = apply(
-            &mut master,
-            &Command::SetPolicy(PolicyChange { pins, ..PolicyChange::default() }),
-        );
+        let change = PolicyChange { pins, ..PolicyChange::default() };
+        _ = apply(&mut master, &Command::SetPolicy(change));
         apply(&mut master, &Command::AddNode(node_info(4))).expect("new");
         assert_eq!(lane_leaders(&master), leaders);
     }
@@ -142,10 +134,7 @@ fn other_lanes_avoid_a_manually_chosen_leader() {
 fn lanes_are_added_and_removed_with_their_group() {
     let mut master = new_master(4, 2);
     let (group, lanes) = (GroupId(3), [1, 2].map(|lane| GroupId(3).with_lane(lane)));
-    assert_eq!(
-        apply(&mut master, &Command::Join { groups: 1, lanes: 3, incarnations: vec![] }),
-        Ok(2)
-    );
+    assert_eq!(apply(&mut master, &join(1, 3)), Ok(2));
     assert_eq!(slot_counts(&master), [5462, 5461, 5461]);
     let map = master.latest();
     assert!(map.lanes_of(group).eq([group, lanes[0], lanes[1]]));
@@ -174,8 +163,7 @@ fn moved_slots_stay_until_the_next_rebalance() {
     assert_eq!(apply(&mut master, &Command::Move { slots: slots.clone(), to }), Ok(2));
     assert_eq!(slot_counts(&master), [8092, 8292]);
     assert_eq!(apply(&mut master, &Command::Move { slots, to }), Err(Refusal::NoChange));
-    apply(&mut master, &Command::Join { groups: 1, lanes: 1, incarnations: vec![] })
-        .expect("accepted");
+    apply(&mut master, &join(1, 1)).expect("accepted");
     assert_eq!(slot_counts(&master), [5461, 5462, 5461]);
 }
 
@@ -188,10 +176,8 @@ fn a_node_can_be_drained_once_another_is_added() {
     assert_eq!(master.latest().epoch, 1, "nothing changed");
     apply(&mut master, &Command::AddNode(node_info(4))).expect("accepted");
     assert_eq!([1, 2, 3, 4].map(|id| replica_count(&master, id)), [3, 3, 3, 3]);
-    assert_eq!(
-        apply(&mut master, &Command::RemoveNode(NodeId(1))),
-        Err(Refusal::NotDrained(NodeId(1)))
-    );
+    let refusal = apply(&mut master, &Command::RemoveNode(NodeId(1)));
+    assert_eq!(refusal, Err(Refusal::NotDrained(NodeId(1))));
     apply(&mut master, &Command::Drain(NodeId(1))).expect("three are left");
     assert_eq!([1, 2, 3, 4].map(|id| replica_count(&master, id)), [0, 4, 4, 4]);
     apply(&mut master, &Command::RemoveNode(NodeId(1))).expect("drained");
@@ -211,10 +197,10 @@ fn a_single_node_cluster_gains_replicas_as_nodes_join() {
 #[test]
 fn the_map_records_manual_member_and_leader_changes() {
     let mut master = new_master(5, 2);
-    let set = |members: &[u64], since| Command::SetMembers {
+    let set = |members: &[u64], epoch| Command::SetMembers {
         group: GroupId(1),
         members: members.iter().copied().map(NodeId).collect(),
-        epoch: since,
+        epoch,
     };
     assert_eq!(apply(&mut master, &set(&[5, 4, 2], 1)), Ok(2));
     let group = master.latest().group(GroupId(1)).expect("listed").clone();
@@ -234,11 +220,8 @@ fn the_map_records_manual_member_and_leader_changes() {
     assert_eq!(apply(&mut master, &set(&[1], 1)), Err(Refusal::NoChange));
     // If a manually chosen member is draining, the group must reconfigure, even back to the map's previous members.
     let named = master.latest().groups[0].members.clone();
-    let set = Command::SetMembers {
-        group: GroupId(1),
-        members: named[1..].iter().copied().chain([NodeId(2)]).collect(),
-        epoch,
-    };
+    let members = named[1..].iter().copied().chain([NodeId(2)]).collect();
+    let set = Command::SetMembers { group: GroupId(1), members, epoch };
     assert_eq!(apply(&mut master, &set), Ok(epoch + 1));
     let group = &master.latest().groups[0];
     assert_eq!((group.members.len(), group.members_epoch), (3, epoch + 1), "{group:?}");
@@ -251,13 +234,10 @@ fn invalid_commands_are_rejected_with_a_reason() {
     let (g1, g2, g9) = (GroupId(1), GroupId(2), GroupId(9));
     let slot = Slot::new(7).expect("small");
     for (command, refusal) in [
-        (Command::Join { groups: 0, lanes: 1, incarnations: vec![] }, Refusal::NoChange),
-        (Command::Join { groups: 5_000, lanes: 1, incarnations: vec![] }, Refusal::TooManyGroups),
-        (Command::Join { groups: 1, lanes: 0, incarnations: vec![] }, Refusal::NoChange),
-        (
-            Command::Join { groups: 1, lanes: 4, incarnations: vec![] },
-            Refusal::TooManyLanes { lanes: 4, replicas: 3 },
-        ),
+        (join(0, 1), Refusal::NoChange),
+        (join(5_000, 1), Refusal::TooManyGroups),
+        (join(1, 0), Refusal::NoChange),
+        (join(1, 4), Refusal::TooManyLanes { lanes: 4, replicas: 3 }),
         (Command::Leave { groups: vec![g1, g2] }, Refusal::LastGroup),
         (Command::Leave { groups: vec![g9] }, Refusal::UnknownGroup(g9)),
         (Command::Leave { groups: vec![] }, Refusal::NoChange),
@@ -290,10 +270,7 @@ fn random_command(master: &Master, random: &mut fastrand::Rng) -> Command {
     let group =
         |random: &mut fastrand::Rng| random.choice(&master.latest().groups).expect("a group").id;
     match random.u32(0..10) {
-        0 => {
-            let (groups, lanes) = (random.u32(1..4), random.u16(1..4));
-            Command::Join { groups, lanes, incarnations: vec![] }
-        }
+        0 => join(random.u32(1..4), random.u16(1..4)),
         1 => Command::Leave { groups: vec![group(random)] },
         2 => {
             let count = random.usize(0..300);
@@ -323,11 +300,8 @@ fn check_invariants(master: &Master, by_hand: bool) {
     let map = master.latest();
     let hosts: Vec<NodeId> =
         map.nodes.iter().map(|node| node.id).filter(|id| !map.draining.contains(id)).collect();
-    let owners: SlotSet = map
-        .groups
-        .iter()
-        .flat_map(|group| map.owned_slots(group.id).iter().collect::<Vec<_>>())
-        .collect();
+    let owned: Vec<_> = map.groups.iter().map(|group| map.owned_slots(group.id)).collect();
+    let owners: SlotSet = owned.iter().flat_map(SlotSet::iter).collect();
     assert_eq!(owners.len(), u32::from(SLOT_COUNT), "each slot has an owner that is listed");
     for group in map.all_groups() {
         assert!(group.id.base() < master.next_group());
@@ -359,9 +333,9 @@ fn random_commands_keep_the_map_valid_and_deterministic() {
         let (mut maps, mut by_hand) = (vec![first.latest().clone()], false);
         for _ in 0..60 {
             let command = random_command(&first, &mut random);
-            let told = apply(&mut first, &command);
-            assert_eq!(told, apply(&mut second, &command));
-            if told.is_ok() {
+            let result = apply(&mut first, &command);
+            assert_eq!(result, apply(&mut second, &command));
+            if result.is_ok() {
                 by_hand = match command {
                     Command::SetMembers { .. } => true,
                     Command::Leave { .. }
@@ -400,9 +374,9 @@ fn commands_are_idempotent() {
         Command::Drain(NodeId(1)),
         Command::RemoveNode(NodeId(1)),
     ] {
-        let told = apply(&mut master, &command);
+        let result = apply(&mut master, &command);
         let so_already = matches!(&command, Command::Leave { groups } if groups.len() == 1);
-        assert_eq!(told.is_ok(), !so_already, "{command:?}: {told:?}");
+        assert_eq!(result.is_ok(), !so_already, "{command:?}: {result:?}");
         let before = master.clone();
         assert_eq!(apply(&mut master, &command), Err(Refusal::NoChange), "{command:?}");
         assert_eq!(master, before, "{command:?}");
@@ -430,11 +404,7 @@ fn input_order_does_not_affect_the_map() {
             slots.reverse();
         }
         let to = GroupId(4);
-        [
-            Command::Join { groups: 3, lanes: 1, incarnations: vec![] },
-            Command::Leave { groups },
-            Command::Move { slots, to },
-        ]
+        [join(3, 1), Command::Leave { groups }, Command::Move { slots, to }]
     };
     let mut expected = Master::new(first.clone());
     for command in commands(false) {
@@ -459,20 +429,14 @@ fn the_meta_group_moves_only_when_it_must() {
     assert_eq!(meta(&master), (vec![1, 2], 2));
     apply(&mut master, &Command::AddNode(node_info(3))).expect("accepted");
     assert_eq!(meta(&master), (vec![1, 2, 3], 2));
-    for command in [
-        Command::AddNode(node_info(4)),
-        Command::AddNode(node_info(5)),
-        Command::Join { groups: 9, lanes: 1, incarnations: vec![] },
-    ] {
+    for command in [Command::AddNode(node_info(4)), Command::AddNode(node_info(5)), join(9, 1)] {
         apply(&mut master, &command).expect("accepted");
         assert_eq!(meta(&master), (vec![1, 2, 3], 2));
     }
     apply(&mut master, &Command::Drain(NodeId(2))).expect("accepted");
     let (members, leader) = meta(&master);
-    assert!(
-        members.len() == 3 && !members.contains(&2) && members.contains(&leader),
-        "{members:?}"
-    );
+    assert!(members.len() == 3 && !members.contains(&2), "{members:?}");
+    assert!(members.contains(&leader), "{members:?}");
     apply(&mut master, &Command::Undrain(NodeId(2))).expect("accepted");
     assert_eq!(meta(&master), (members, leader), "who came stays");
 }
@@ -486,8 +450,7 @@ fn a_group_remembers_its_founders_and_when_its_members_changed() {
     };
     assert_eq!(dates(&master, 1), (3, 1, 1));
     apply(&mut master, &Command::AddNode(node_info(4))).expect("accepted");
-    apply(&mut master, &Command::Join { groups: 1, lanes: 1, incarnations: vec![] })
-        .expect("accepted");
+    apply(&mut master, &join(1, 1)).expect("accepted");
     assert_eq!(dates(&master, 3), (3, 3, 3), "its members are not those of a change");
     let founders = master.latest().group(GroupId(3)).expect("listed").founders.clone();
     apply(&mut master, &Command::Drain(NodeId(4))).expect("accepted");

@@ -27,7 +27,7 @@ struct World {
     rejected_nodes: Vec<NodeId>,
     /// Returns a slot's bytes and commands per second.
     slot_usage: fn(u16) -> (u64, u64),
-    /// A scale factor for the bytes from `usage`, in percent.
+    /// A scale factor for the bytes from `slot_usage`, in percent.
     fill_percent: u64,
     /// The percentage of each group's bytes that may not be evicted, or `None` if nodes do not report it.
     unevictable_percent: Option<u64>,
@@ -45,7 +45,7 @@ impl World {
     fn new(nodes: u64, zones: u64) -> Self {
         let mut world = Self::initial(nodes, zones);
         _ = world.apply(&Command::Arrange(Layout::New));
-        let mut map = world.master.latest().clone();
+        let mut map = world.map().clone();
         map.layout = Layout::Manual;
         world.master = Master::new(map);
         world.set_policy(Overrides::for_new_cluster(true)).unwrap();
@@ -55,31 +55,25 @@ impl World {
     /// Creates a cluster with its initial map. Pairs of nodes share a zone, which is the worst case for that map.
     fn initial(nodes: u64, zones: u64) -> Self {
         let map = ShardMap::initial((1..=nodes).map(node).collect(), nodes.try_into().unwrap());
-        let (supervisor, now_s, reports, down, rejected_nodes, steps, tasks) = Default::default();
-        let (master, slot_usage) = (Master::new(map.unwrap()), |_| (SLOT_BYTES, 0));
-        let (fill_percent, unreported_groups, version) =
-            (100, BTreeSet::new(), ClusterVersion::NEWEST);
         let mut world = Self {
-            master,
-            supervisor,
-            now_s,
-            reports,
-            down,
-            rejected_nodes,
-            slot_usage,
-            fill_percent,
+            master: Master::new(map.unwrap()),
+            supervisor: Supervisor::default(),
+            now_s: 0,
+            reports: BTreeMap::new(),
+            down: BTreeMap::new(),
+            rejected_nodes: Vec::new(),
+            slot_usage: |_| (SLOT_BYTES, 0),
+            fill_percent: 100,
             unevictable_percent: Some(0),
-            unreported_groups,
+            unreported_groups: BTreeSet::new(),
             leftover_replicas: (Vec::new(), 0),
-            version,
-            steps,
-            tasks,
+            version: ClusterVersion::NEWEST,
+            steps: Vec::new(),
+            tasks: Vec::new(),
         };
         for id in 1..=nodes {
-            world.start(
-                id,
-                &((id - 1) / 2).checked_rem(zones).map_or(String::new(), |it| format!("z{it}")),
-            );
+            let zone = ((id - 1) / 2).checked_rem(zones);
+            world.start(id, &zone.map_or(String::new(), |it| format!("z{it}")));
         }
         world
     }
@@ -88,6 +82,18 @@ impl World {
         let mut world = Self::new(nodes, zones);
         world.converge();
         world
+    }
+
+    fn map(&self) -> &ShardMap {
+        self.master.latest()
+    }
+
+    fn now(&self) -> Time {
+        Time(self.now_s * 1_000_000)
+    }
+
+    fn report(&mut self, id: u64) -> &mut NodeState {
+        self.reports.get_mut(&NodeId(id)).unwrap()
     }
 
     fn start(&mut self, id: u64, zone: &str) {
@@ -123,26 +129,19 @@ impl World {
             slots.entry(group).or_default().extend(first..=last);
         }
         let part = |slots: &[u16]| {
-            let (bytes, commands) = slots
-                .iter()
-                .map(|&it| (self.slot_usage)(it))
-                .fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-            RangeUsage {
-                run: (slots[0], slots[slots.len() - 1]),
-                bytes: bytes * self.fill_percent / 100,
-                commands,
-            }
+            let usages = slots.iter().map(|&it| (self.slot_usage)(it));
+            let (bytes, commands) = usages.fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
+            let run = (slots[0], slots[slots.len() - 1]);
+            RangeUsage { run, bytes: bytes * self.fill_percent / 100, commands }
         };
         let usage = |group: &GroupInfo| {
             let (reached, slots) =
                 (self.live_members(group), slots.get(&group.id).map_or(&[][..], |it| it));
             let leader = reached.iter().copied().max_by_key(|&it| it == group.preferred_leader)?;
             let parts = slots.chunks(slots.len().div_ceil(32).max(1)).map(part).collect();
-            (2 * reached.len() > group.members.len() && !self.unreported_groups.contains(&group.id))
-                .then_some((
-                    leader,
-                    GroupUsage { group: group.id, epoch: map.epoch, reached, parts },
-                ))
+            let has_majority = 2 * reached.len() > group.members.len();
+            let usage = GroupUsage { group: group.id, epoch: map.epoch, reached, parts };
+            (has_majority && !self.unreported_groups.contains(&group.id)).then_some((leader, usage))
         };
         map.all_groups().filter_map(usage).collect()
     }
@@ -151,7 +150,7 @@ impl World {
     fn run(&mut self, seconds: u64) -> Vec<String> {
         for _ in 0..seconds / 2 {
             self.now_s += 2;
-            let (now, usages) = (Time(self.now_s * 1_000_000), self.group_usages());
+            let (now, usages) = (self.now(), self.group_usages());
             let Some(&(leader, _)) = usages.iter().find(|it| it.1.group == META) else { continue };
             let down: Vec<_> =
                 self.down.iter().map(|(&node, at)| (node, self.now_s - at)).collect();
@@ -172,25 +171,17 @@ impl World {
                     |it: &(GroupId, u64)| Some((it.0, it.1 * self.unevictable_percent? / 100));
                 let kept = replicas.iter().filter_map(kept).collect();
                 let (down, refused) = (down.clone(), self.rejected_nodes.clone());
-                let state = NodeState {
-                    replicas,
-                    kept,
-                    down,
-                    refused,
-                    groups,
-                    ..self.reports[&node].clone()
-                };
+                let configured = self.reports[&node].clone();
+                let state = NodeState { replicas, kept, down, refused, groups, ..configured };
                 self.supervisor.record_report(now, map, node, state);
             }
             let settled_groups = &map.all_groups().map(|it| it.id).collect();
-            let seat = View { master: &self.master, version: self.version, leader, settled_groups };
-            let command = self.supervisor.replan(now, WallTime(now.0), seat);
+            let view = View { master: &self.master, version: self.version, leader, settled_groups };
+            let command = self.supervisor.replan(now, WallTime(now.0), view);
             command.inspect(|command| self.apply_and_check(command));
-            let chores = up
-                .into_iter()
-                .take(9)
-                .map(|node| (node, self.supervisor.respond(node, leader).chores));
-            self.tasks.extend(chores.filter(|it| it.1 != Tasks::default()));
+            let tasks_of = |node| (node, self.supervisor.respond(node, leader).chores);
+            let tasks = up.into_iter().take(9).map(tasks_of);
+            self.tasks.extend(tasks.filter(|it| it.1 != Tasks::default()));
         }
         std::mem::take(&mut self.steps)
     }
@@ -224,10 +215,9 @@ impl World {
         let strength = |group: &GroupInfo| {
             let up = self.live_members(group);
             let beside = |node: &NodeId| {
+                let zone = zones.get(node);
                 up.iter()
-                    .filter(|it| {
-                        *it == node || zones.contains_key(it) && zones.get(it) == zones.get(node)
-                    })
+                    .filter(|it| *it == node || zone.is_some() && zones.get(it) == zone)
                     .count()
             };
             [group.members.len(), up.len(), up.len() - up.iter().map(beside).max().unwrap_or(0)]
@@ -318,7 +308,7 @@ fn steady_load_and_transient_faults_cause_no_copying() {
         }
         for id in (1..=nodes).take(6) {
             world.down.clear();
-            world.reports.get_mut(&NodeId(id)).unwrap().program = "next".to_owned();
+            world.report(id).program = "next".to_owned();
             world.kill([id % nodes + 1].into_iter().filter(|_| id < nodes));
             assert_eq!(world.run(if id == 2 { 400 } else { 20 }), [""; 0], "an upgrade");
         }
@@ -348,7 +338,7 @@ fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
         assert_eq!(world.run(290), [""; 0]);
         assert!(world.waits().starts_with("n1 is down, and is replaced in"), "{}", world.waits());
         assert!(world.converge()[0].starts_with("n1 stayed down: rebuild g"));
-        assert!(world.master.latest().all_groups().all(|it| !it.members.contains(&NodeId(1))));
+        assert!(world.map().all_groups().all(|it| !it.members.contains(&NodeId(1))));
         world.assert_even_and_spread();
 
         world.down.clear();
@@ -398,7 +388,7 @@ fn a_replica_is_rebuilt_even_if_it_must_share_a_zone() {
     let mut world = World::new_converged(5, 3);
     world.kill([5]);
     world.run(400);
-    assert!(world.master.latest().all_groups().all(|it| world.live_members(it).len() == 3));
+    assert!(world.map().all_groups().all(|it| world.live_members(it).len() == 3));
     world.down.clear();
     world.run(700);
     world.assert_even_and_spread();
@@ -411,20 +401,18 @@ fn a_replica_is_rebuilt_even_if_it_must_share_a_zone() {
 
 #[test]
 fn operator_settings_override_automatic_steps() {
-    let change = |change| Command::SetPolicy(change);
+    let change = Command::SetPolicy;
+    let pins = (0..=6).map(|it| (GroupId(it), true)).collect();
     let pause = Overrides { is_paused: Some(true), ..Overrides::default() };
     let never = Overrides { replace_after_s: Some(0), ..Overrides::default() };
     for command in [
         change(PolicyChange { maintenance: vec![(NodeId(6), true)], ..PolicyChange::default() }),
         change(PolicyChange { settings: pause, ..PolicyChange::default() }),
         change(PolicyChange { settings: never, ..PolicyChange::default() }),
-        change(PolicyChange {
-            pins: (0..=6).map(|it| (GroupId(it), true)).collect(),
-            ..PolicyChange::default()
-        }),
+        change(PolicyChange { pins, ..PolicyChange::default() }),
     ] {
         let mut world = World::new_converged(6, 3);
-        let epoch = world.master.latest().epoch;
+        let epoch = world.map().epoch;
         assert_eq!(world.apply(&command), Ok(epoch), "it begins no epoch");
         world.kill([6]);
         world.rejected_nodes = vec![NodeId(6)];
@@ -432,12 +420,11 @@ fn operator_settings_override_automatic_steps() {
     }
 
     let mut world = World::new_converged(6, 3);
-    let to = world.master.latest().owning_groups()[0];
+    let to = world.map().owning_groups()[0];
     world.apply(&Command::Move { slots: Slot::all().collect(), to }).unwrap();
     assert_eq!(world.run(700), [""; 0], "what was moved by hand stays");
-    world
-        .apply(&change(PolicyChange { pins: vec![(to, false)], ..PolicyChange::default() }))
-        .unwrap();
+    let unpin = PolicyChange { pins: vec![(to, false)], ..PolicyChange::default() };
+    world.apply(&change(unpin)).unwrap();
     world.converge();
     world.assert_even_and_spread();
 }
@@ -445,12 +432,12 @@ fn operator_settings_override_automatic_steps() {
 #[test]
 fn a_cluster_without_a_policy_takes_no_step_until_all_nodes_have_the_flag() {
     let mut world = World::new(6, 0);
-    world.master = Master::new(world.master.latest().clone());
+    world.master = Master::new(world.map().clone());
     world.slot_usage = |slot| (u64::from(slot) << 4, 0);
     world.kill([6]);
     for id in 1..=5 {
         assert_eq!(world.run(400), [""; 0]);
-        world.reports.get_mut(&NodeId(id)).unwrap().flags.replace_after_s = Some(60);
+        world.report(id).flags.replace_after_s = Some(60);
     }
     assert!(world.run(20)[0].starts_with("n6 stayed down"));
     world.set_policy(Overrides { replace_after_s: Some(7), ..Overrides::default() }).unwrap();
@@ -469,9 +456,8 @@ fn a_node_with_an_empty_disk_is_let_in_only_if_the_others_can_commit() {
     assert_eq!(world.tasks[0].1.readmit, [NodeId(3)]);
 
     let mut world = World::new_converged(6, 3);
-    let mut groups = world.master.latest().groups.iter();
-    let pair =
-        groups.find(|it| !it.members.contains(&world.master.latest().meta.members[2])).unwrap();
+    let mut groups = world.map().groups.iter();
+    let pair = groups.find(|it| !it.members.contains(&world.map().meta.members[2])).unwrap();
     let pair = [pair.members[2].0, pair.members[1].0];
     world.kill(pair);
     world.rejected_nodes = vec![NodeId(pair[0])];
@@ -489,28 +475,24 @@ fn replicas_and_the_leaders_zone_change_online() {
     }
     for count in [5, 1, 3] {
         world.set_policy(replicas(count)).unwrap();
-        assert!(
-            world.master.latest().all_groups().all(|it| it.members.len() == usize::from(count))
-        );
+        assert!(world.map().all_groups().all(|it| it.members.len() == usize::from(count)));
     }
-    world
-        .set_policy(Overrides { leader_zone: Some("z2".to_owned()), ..Overrides::default() })
-        .unwrap();
+    let leader_zone = Some("z2".to_owned());
+    world.set_policy(Overrides { leader_zone, ..Overrides::default() }).unwrap();
     world.kill([5]);
     world.run(400);
-    assert!(world.master.latest().all_groups().all(|it| it.preferred_leader == NodeId(6)));
+    assert!(world.map().all_groups().all(|it| it.preferred_leader == NodeId(6)));
     world.assert_even_and_spread();
 }
 
 #[test]
 fn leaders_follow_a_node_that_is_restarted_in_their_zone() {
     let mut world = World::new_converged(3, 0);
-    world
-        .set_policy(Overrides { leader_zone: Some("near".to_owned()), ..Overrides::default() })
-        .unwrap();
+    let leader_zone = Some("near".to_owned());
+    world.set_policy(Overrides { leader_zone, ..Overrides::default() }).unwrap();
     world.start(2, "near");
     assert_eq!(world.converge().len(), 1);
-    assert!(world.master.latest().all_groups().all(|it| it.preferred_leader == NodeId(2)));
+    assert!(world.map().all_groups().all(|it| it.preferred_leader == NodeId(2)));
 }
 
 #[test]
@@ -541,13 +523,10 @@ fn a_failed_backup_is_retried_on_another_node() {
     world.apply(&Command::Catalogue(CatalogueChange::Schedule(Some(schedule)))).unwrap();
     world.reports.values_mut().for_each(|state| state.backup.verifies = true);
     let takers = |world: &mut World, work: BackupWork| {
-        world.reports.get_mut(&NodeId(1)).unwrap().backup = work;
+        world.report(1).backup = work;
         world.run(2);
-        world
-            .tasks
-            .drain(..)
-            .map(|(node, chores)| (node.0, chores.back_up.is_some()))
-            .collect::<Vec<_>>()
+        let tasks = world.tasks.drain(..);
+        tasks.map(|(node, tasks)| (node.0, tasks.back_up.is_some())).collect::<Vec<_>>()
     };
     let idle = BackupWork { verifies: true, ..BackupWork::default() };
     let failed =
@@ -571,13 +550,11 @@ fn a_failed_backup_is_retried_on_another_node() {
     }
     assert_eq!(takers(&mut world, failed(22)), [(3, false)], "it looks after its own");
     assert_eq!(world.supervisor.respond(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
-    world.reports.get_mut(&NodeId(3)).unwrap().backup.tidied =
-        Some(world.master.catalogue().last_success_ms());
+    world.report(3).backup.tidied = Some(world.master.catalogue().last_success_ms());
     assert_eq!(takers(&mut world, idle.clone()), []);
     world.now_s += 3_600;
     assert_eq!(takers(&mut world, idle.clone()), [(2, true)], "it took the last one");
-    world.reports.get_mut(&NodeId(2)).unwrap().backup =
-        BackupWork { misses_backups: true, ..failed(20) };
+    world.report(2).backup = BackupWork { misses_backups: true, ..failed(20) };
     world.run(2);
     assert!(matches!(&world.tasks[..], [(NodeId(1), chores)] if chores.doubts_directory));
 }

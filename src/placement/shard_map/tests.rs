@@ -7,11 +7,8 @@ fn node_infos(count: u64) -> Vec<NodeInfo> {
 }
 
 fn node_info(id: u64) -> NodeInfo {
-    NodeInfo {
-        id: NodeId(id),
-        client_address: format!("10.0.0.{id}:7001"),
-        peer_address: format!("10.0.0.{id}:7002"),
-    }
+    let (client_address, peer_address) = (format!("10.0.0.{id}:7001"), format!("10.0.0.{id}:7002"));
+    NodeInfo { id: NodeId(id), client_address, peer_address }
 }
 
 fn max_minus_min<K>(counts: &BTreeMap<K, usize>) -> usize {
@@ -128,15 +125,13 @@ fn invalid_node_lists_get_specific_errors() {
     assert_eq!(refused(vec![], 1), PlacementError::NoNodes);
     assert_eq!(refused(vec![node_info(1), node_info(0)], 1), PlacementError::ZeroNode);
     assert_eq!(
-        refused(vec![node_info(2), node_info(1), node_info(2)], 1),
+        refused([2, 1, 2].map(node_info).into(), 1),
         PlacementError::DuplicateNode(NodeId(2))
     );
     assert_eq!(refused((1..=257).map(node_info).collect(), 1), PlacementError::TooManyNodes(257));
     assert_eq!(refused(vec![node_info(1)], 0), PlacementError::NoGroups);
-    assert_eq!(
-        refused(vec![node_info(1)], 16_385).to_string(),
-        "16385 groups, but there are only 16384 slots to own"
-    );
+    let message = refused(vec![node_info(1)], 16_385).to_string();
+    assert_eq!(message, "16385 groups, but there are only 16384 slots to own");
 }
 
 #[test]

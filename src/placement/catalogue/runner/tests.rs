@@ -18,8 +18,9 @@ const FILES_PER_BACKUP: u64 = 3;
 const OWN_CLUSTER: ClusterId = ClusterId(1);
 const OTHER_CLUSTER: ClusterId = ClusterId(2);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Storage {
+    #[default]
     Bucket,
     NetworkShare,
     LocalDisks,
@@ -42,6 +43,7 @@ struct Backup {
     is_damaged: bool,
 }
 
+#[derive(Default)]
 struct World {
     seed: u64,
     rng: Rng,
@@ -93,45 +95,15 @@ impl Backup {
 
 impl World {
     fn new(seed: u64, storage: Storage, version: ClusterVersion) -> Self {
-        let (catalogue, delayed_changes, backups, unmounted, busy_nodes, events) =
-            Default::default();
-        let (rng, has_faults, now_ms, schedule_number, loss_count) =
-            (Rng::with_seed(seed), false, 0, 0, 0);
-        Self {
-            seed,
-            rng,
-            storage,
-            version,
-            has_faults,
-            now_ms,
-            catalogue,
-            schedule_number,
-            delayed_changes,
-            backups,
-            unmounted,
-            busy_nodes,
-            loss_count,
-            events,
-            request_count: 0,
-            failing_call: 0,
-            short_listing_call: 0,
-            unreadable_backup: None,
-            restore_source: None,
-            restore_changes: 0,
-        }
+        Self { seed, rng: Rng::with_seed(seed), storage, version, ..Self::default() }
     }
 
     fn set_schedule(&mut self, place: &str, keep: u32, keep_s: u32) {
         let to = format!("{}/{place}", if self.storage == Storage::Bucket { "s3://b" } else { "" });
         let goes_on = self.catalogue.schedule.as_ref().is_some_and(|it| it.to == to);
         self.schedule_number += u64::from(!goes_on);
-        self.apply(&CatalogueChange::Schedule(Some(Schedule {
-            to,
-            every_s: 1,
-            keep,
-            keep_s,
-            since_ms: 0,
-        })));
+        let schedule = Schedule { to, every_s: 1, keep, keep_s, since_ms: 0 };
+        self.apply(&CatalogueChange::Schedule(Some(schedule)));
     }
 
     /// Applies `change` with the checks of both the shard master's leader and its replicas.
@@ -160,24 +132,23 @@ impl World {
             return Ok(());
         }
         let doubts_directory = self.has_faults && self.rng.bool();
-        let chores =
+        let tasks =
             Tasks { back_up: takes.then(String::new), doubts_directory, ..Tasks::default() };
-        let mut worker = Worker {
-            restores: self.restore_changes,
-            world: self,
-            node,
-            is_dead: false,
-            losses_seen: None,
-        };
-        let result = BackupRunner::new(node, &mut worker).run(&chores);
+        let result = self.run_tasks(node, &tasks);
         self.busy_nodes.remove(&node);
         result
     }
 
+    fn run_tasks(&mut self, node: NodeId, tasks: &Tasks) -> Result<(), Failure> {
+        let restores = self.restore_changes;
+        let mut worker = Worker { restores, world: self, node, is_dead: false, losses_seen: None };
+        BackupRunner::new(node, &mut worker).run(tasks)
+    }
+
     fn run_random_node(&mut self) {
         let (node, takes) = (NODE_IDS[self.rng.usize(..3)], self.rng.u8(..4) > 0);
-        if let Err(setback) = self.run_node(node, takes) {
-            self.events.extend(setback.cause.split_once(' ').map(|it| it.1.to_owned()));
+        if let Err(failure) = self.run_node(node, takes) {
+            self.events.extend(failure.cause.split_once(' ').map(|it| it.1.to_owned()));
         }
     }
 
@@ -251,10 +222,8 @@ impl World {
             assert_eq!(chosen, earlier, "seed {seed}: a restore goes on with its backup");
             self.events.insert("is restored further".to_owned());
         } else if stored.iter().any(|it| it.cluster() == Some(OWN_CLUSTER)) {
-            assert!(
-                chosen.iter().all(|it| self.backups[it].cluster == OWN_CLUSTER),
-                "seed {seed}: {chosen:?}"
-            );
+            let is_own = chosen.iter().all(|it| self.backups[it].cluster == OWN_CLUSTER);
+            assert!(is_own, "seed {seed}: {chosen:?}");
         }
         self.restore_source = chosen.filter(|_| self.rng.bool());
         self.restore_changes += u64::from(self.restore_source != earlier);
@@ -404,11 +373,9 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
         world.restore_source = None;
         world.set_schedule("a", 2, 0);
         for node in NODE_IDS {
-            if let Err(setback) = world.run_node(node, true) {
-                assert!(
-                    setback.misses_backups && storage != Storage::Bucket,
-                    "seed {seed}: {setback:?}"
-                );
+            if let Err(failure) = world.run_node(node, true) {
+                let is_excused = failure.misses_backups && storage != Storage::Bucket;
+                assert!(is_excused, "seed {seed}: {failure:?}");
                 continue;
             }
             for entry in world.catalogue.complete_backups().filter(|it| it.node == Some(node)) {
@@ -451,10 +418,8 @@ fn an_unmounted_share_gets_no_backup_and_keeps_its_entries() {
     let (before, node) = (world.catalogue.clone(), NodeId(2));
     world.unmounted.extend(NODE_IDS);
     assert!(world.run_node(NodeId(1), true).unwrap_err().misses_backups);
-    let chores = Tasks { back_up: Some(String::new()), doubts_directory: true, ..Tasks::default() };
-    let mut worker =
-        Worker { restores: 0, world: &mut world, node, is_dead: false, losses_seen: None };
-    assert!(!BackupRunner::new(node, &mut worker).run(&chores).unwrap_err().misses_backups);
+    let tasks = Tasks { back_up: Some(String::new()), doubts_directory: true, ..Tasks::default() };
+    assert!(!world.run_tasks(node, &tasks).unwrap_err().misses_backups);
     assert_eq!((&world.catalogue, world.backups.len()), (&before, 3));
     world.unmounted.clear();
     world.run_node(NodeId(1), true).unwrap();
@@ -514,9 +479,8 @@ fn entries_sharing_a_location_are_unlisted_without_deleting_files() {
     world.backups.insert(entry.location.clone(), run);
     world.catalogue.backups.push(entry);
     assert_eq!(world.catalogue.status(None, 0).newest_ms, None);
-    assert!(
-        world.run_node(NodeId(1), true).unwrap_err().cause.contains("would share one location")
-    );
+    let failure = world.run_node(NodeId(1), true).unwrap_err();
+    assert!(failure.cause.contains("would share one location"));
     assert_eq!((world.catalogue.backups.len(), world.intact_count()), (0, 1));
 }
 

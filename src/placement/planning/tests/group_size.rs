@@ -13,7 +13,7 @@ fn large_cluster(nodes: usize, gibibytes: u64) -> World {
 }
 
 fn set_size_limit(world: &mut World, bytes: u64) {
-    world.reports.get_mut(&NodeId(2)).unwrap().group_bytes_max = Some(bytes);
+    world.report(2).group_bytes_max = Some(bytes);
 }
 
 #[test]
@@ -23,14 +23,12 @@ fn spreading_under_memory_pressure_uses_many_groups_and_cores() {
     let mut cores = BTreeMap::<_, u64>::new();
     for (group, bytes) in world.group_sizes() {
         assert!(bytes <= 8 << 30, "{group} has {bytes}");
-        for &node in &world.master.latest().group(group).unwrap().members {
+        for &node in &world.map().group(group).unwrap().members {
             *cores.entry((node, ShardMap::home_core(group, CORES_PER_NODE))).or_default() += bytes;
         }
     }
-    assert!(
-        world.group_sizes().len() <= 30 && cores.values().all(|&it| it <= 8 << 30),
-        "{cores:?}"
-    );
+    assert!(world.group_sizes().len() <= 30, "{cores:?}");
+    assert!(cores.values().all(|&it| it <= 8 << 30), "{cores:?}");
 }
 
 #[test]

@@ -9,41 +9,40 @@ impl World {
     /// Creates a cluster that starts with all slots in one group. `mebibytes` gives each node's memory.
     pub(super) fn with_gathered_slots(mebibytes: &[u64], zones: u64) -> Self {
         let mut world = Self::initial(mebibytes.len() as u64, zones);
-        world
-            .reports
-            .values_mut()
-            .zip(mebibytes)
-            .for_each(|(state, size)| state.memory = size << 20);
+        for (state, size) in world.reports.values_mut().zip(mebibytes) {
+            state.memory = size << 20;
+        }
         world.set_policy(Overrides::for_new_cluster(true)).unwrap();
         let (master, settled_groups) = (&world.master, &BTreeSet::new());
-        let seat = View { master, version: world.version, leader: NodeId(1), settled_groups };
-        let command = world.supervisor.layout_command(Time(0), seat, Layout::New).unwrap();
+        let view = View { master, version: world.version, leader: NodeId(1), settled_groups };
+        let command = world.supervisor.layout_command(Time(0), view, Layout::New).unwrap();
         world.apply(&command).unwrap();
         world
     }
 
+    fn converged_with_memory(mebibytes: &[u64]) -> Self {
+        let mut world = Self::with_gathered_slots(mebibytes, 0);
+        world.converge();
+        world
+    }
+
+    fn drain(&mut self, id: u64) -> Result<(), Violation> {
+        self.submit(Command::Drain(NodeId(id)))
+    }
+
     /// Submits an operator's command. If it is accepted, applies it and checks the result.
     fn submit(&mut self, command: Command) -> Result<(), Violation> {
-        self.request(&Request {
-            command,
-            time: Time(self.now_s * 1_000_000),
-            is_forced: false,
-            memory: None,
-        })
+        self.request(&Request { command, time: self.now(), is_forced: false, memory: None })
     }
 
     fn request(&mut self, request: &Request) -> Result<(), Violation> {
         let command = loop {
-            let (now, down) = (Time(self.now_s * 1_000_000), &self.down.keys().copied().collect());
-            let seat = View {
-                master: &self.master,
-                version: self.version,
-                leader: NodeId(1),
-                settled_groups: &BTreeSet::new(),
-            };
-            match self.supervisor.admit(now, seat, down, request) {
+            let (now, down) = (self.now(), &self.down.keys().copied().collect());
+            let (master, settled_groups) = (&self.master, &BTreeSet::new());
+            let view = View { master, version: self.version, leader: NodeId(1), settled_groups };
+            match self.supervisor.admit(now, view, down, request) {
                 Verdict::Admitted(command) => break command,
-                Verdict::Refused(objection) => return Err(objection),
+                Verdict::Refused(violation) => return Err(violation),
                 Verdict::Deferred => self.steps = self.run(2),
             }
         };
@@ -61,24 +60,18 @@ impl World {
             assert!(newcomers.all(|it| !policy.away.contains(it)), "{command:?}");
         }
         if self.master.policy().replicas >= policy.replicas {
-            self.assert_tolerance(
-                &before,
-                kept.iter().map(|it| (it.0.id, it.0.id)).collect(),
-                &format!("{command:?}"),
-            );
+            let pairs = kept.iter().map(|it| (it.0.id, it.0.id)).collect();
+            self.assert_tolerance(&before, pairs, &format!("{command:?}"));
         }
         Ok(())
     }
 
     fn add_node(&mut self, id: u64, mebibytes: u64, zone: &str) -> Result<(), Violation> {
         let (command, memory) = (Command::AddNodeIn(node(id), zone.to_owned()), mebibytes << 20);
-        self.reports.insert(
-            NodeId(id),
-            NodeState { zone: zone.to_owned(), memory, ..NodeState::default() },
-        );
-        let time = Time(self.now_s * 1_000_000);
-        let result =
-            self.request(&Request { command, time, is_forced: false, memory: Some(memory) });
+        self.start(id, zone);
+        self.report(id).memory = memory;
+        let request = Request { command, time: self.now(), is_forced: false, memory: Some(memory) };
+        let result = self.request(&request);
         self.reports.retain(|node, _| self.master.latest().node(*node).is_some());
         result
     }
@@ -106,11 +99,8 @@ impl World {
     }
 
     fn fullest_percent(&self) -> u64 {
-        self.usage()
-            .iter()
-            .map(|(node, bytes)| bytes * 100 / self.reports[node].memory)
-            .max()
-            .unwrap()
+        let usage = self.usage();
+        usage.iter().map(|(node, bytes)| bytes * 100 / self.reports[node].memory).max().unwrap()
     }
 
     fn members(&self, group: u32) -> Vec<u64> {
@@ -128,13 +118,13 @@ fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
     for (founders, zones) in [(1, 0), (3, 0), (5, 0), (6, 3)] {
         let mut world = World::with_gathered_slots(&vec![4_096; founders], zones);
         world.converge();
-        let leader = world.master.latest().groups[0].preferred_leader;
+        let leader = world.map().groups[0].preferred_leader;
         for id in founders as u64 + 1..=6 {
             world.add_node(id, 4_096, "").unwrap();
         }
         world.fill_percent = 199;
         assert_eq!((world.converge(), world.owner_count()), (vec![], 1), "{founders} founders");
-        assert_eq!(world.master.latest().groups[0].preferred_leader, leader);
+        assert_eq!(world.map().groups[0].preferred_leader, leader);
         let said = world.supervisor.respond(NodeId(0), NodeId(1)).spreading.unwrap();
         assert!(said.contains("over half of its memory") && said.ends_with("uses 50%."), "{said}");
 
@@ -166,8 +156,7 @@ fn before_version_6_keys_spread_one_step_at_a_time() {
 
 #[test]
 fn a_small_node_moves_its_whole_replica_to_a_large_spare() {
-    let mut world = World::with_gathered_slots(&[4_096, 4_096, 1_900, 4_096], 0);
-    world.converge();
+    let world = World::converged_with_memory(&[4_096, 4_096, 1_900, 4_096]);
     assert_eq!((world.owner_count(), world.members(1)), (1, vec![1, 2, 4]));
 }
 
@@ -180,8 +169,7 @@ fn a_just_emptied_node_takes_slots_from_full_nodes() {
 
 #[test]
 fn a_node_counts_as_replaced_only_if_all_its_replicas_have_a_place() {
-    let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 512], 0);
-    world.converge();
+    let mut world = World::converged_with_memory(&[4_096, 4_096, 4_096, 512]);
     world.kill([3]);
     world.run(320);
     assert_eq!((world.members(0), world.members(1)), (vec![1, 2, 4], vec![1, 2, 3]));
@@ -190,14 +178,10 @@ fn a_node_counts_as_replaced_only_if_all_its_replicas_have_a_place() {
 
 #[test]
 fn nodes_are_filled_by_the_share_of_their_memory_or_of_maxmemory() {
-    let mut world = World::with_gathered_slots(&[1_200, 1_200, 1_200, 1_200, 150], 0);
-    world.converge();
+    let world = World::converged_with_memory(&[1_200, 1_200, 1_200, 1_200, 150]);
     for (node, bytes) in world.usage() {
-        assert!(
-            (52..70).contains(&(bytes * 100 / world.reports[&node].memory)),
-            "{:?}",
-            world.usage()
-        );
+        let percent = bytes * 100 / world.reports[&node].memory;
+        assert!((52..70).contains(&percent), "{:?}", world.usage());
     }
 
     let mut world = World::with_gathered_slots(&[8_192; 4], 0);
@@ -212,10 +196,8 @@ fn a_node_that_is_too_small_gets_its_replica_once_that_fits() {
     world.run(10);
     world.add_node(2, 4_096, "").unwrap();
     world.add_node(3, 512, "").unwrap();
-    assert_eq!(
-        (world.converge(), world.members(1), world.members(0)),
-        (vec![], vec![1, 2], vec![1, 2, 3])
-    );
+    assert_eq!(world.converge(), [""; 0]);
+    assert_eq!((world.members(1), world.members(0)), (vec![1, 2], vec![1, 2, 3]));
     assert_eq!(world.waits(), "g1 cannot get 3 replicas: no other node has room; let one join");
     world.fill_percent = 20;
     assert_eq!(world.converge(), ["replicas are missing: put g1 on n3"]);
@@ -224,27 +206,20 @@ fn a_node_that_is_too_small_gets_its_replica_once_that_fits() {
 #[test]
 fn an_oversized_change_is_rejected_unless_forced() {
     for version in [ClusterVersion::FIFTH, ClusterVersion::SIXTH] {
-        let mut world = World::with_gathered_slots(&[1_000; 5], 0);
-        world.converge();
-        world.submit(Command::Drain(NodeId(5))).unwrap();
+        let mut world = World::converged_with_memory(&[1_000; 5]);
+        world.drain(5).unwrap();
         world.run(700);
         world.version = version;
-        let objection = world.submit(Command::Drain(NodeId(4))).unwrap_err().to_string();
-        assert!(objection.contains(" would hold 1024.0 MiB of its 1000.0 MiB"), "{objection}");
+        let violation = world.drain(4).unwrap_err().to_string();
+        assert!(violation.contains(" would hold 1024.0 MiB of its 1000.0 MiB"), "{violation}");
         _ = world.submit(Command::Arrange(Layout::Pinned));
         assert!(world.owner_count() > 1, "no group has room for all keys");
         assert!(matches!(
             world.submit(Command::Undrain(NodeId(5))).and_then(|()| world.submit(set_replicas(5))),
             Err(Violation::TooFull { .. })
         ));
-        world
-            .request(&Request {
-                command: set_replicas(5),
-                time: Time(0),
-                is_forced: true,
-                memory: None,
-            })
-            .unwrap();
+        let command = set_replicas(5);
+        world.request(&Request { command, time: Time(0), is_forced: true, memory: None }).unwrap();
         assert_eq!(world.fullest_percent(), 102);
     }
 }
@@ -252,29 +227,21 @@ fn an_oversized_change_is_rejected_unless_forced() {
 #[test]
 fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
     for is_dead in [false, true] {
-        let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 700, 700], 0);
-        world.converge();
+        let mut world = World::converged_with_memory(&[4_096, 4_096, 4_096, 700, 700]);
         if is_dead {
             world.kill([3]);
             world.run(20);
             assert!(world.waits().ends_with(" min"), "{}", world.waits());
             world.run(300);
         } else {
-            world.submit(Command::Drain(NodeId(3))).unwrap();
-            assert_eq!(
-                world.apply(&Command::RemoveNode(NodeId(3))),
-                Err(Refusal::NotDrained(NodeId(3)))
-            );
+            world.drain(3).unwrap();
+            let removal = world.apply(&Command::RemoveNode(NodeId(3)));
+            assert_eq!(removal, Err(Refusal::NotDrained(NodeId(3))));
             world.supervisor = Supervisor::default();
         }
         world.converge();
-        assert!(
-            world
-                .master
-                .latest()
-                .all_groups()
-                .all(|it| it.members.len() == 3 && !it.members.contains(&NodeId(3)))
-        );
+        let mut groups = world.map().all_groups();
+        assert!(groups.all(|it| it.members.len() == 3 && !it.members.contains(&NodeId(3))));
         assert!(world.fullest_percent() < 80, "{:?}", world.usage());
     }
 }
@@ -282,8 +249,7 @@ fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
 #[test]
 fn a_reassigned_leftover_replica_is_counted_once() {
     for mebibytes in [&[1_400; 3][..], &[900; 5]] {
-        let mut world = World::with_gathered_slots(mebibytes, 0);
-        world.converge();
+        let mut world = World::converged_with_memory(mebibytes);
         world.drop_replicas(u64::MAX / 2);
         assert_eq!(world.submit(set_replicas(3)), Ok(()), "{mebibytes:?}");
     }
@@ -292,15 +258,14 @@ fn a_reassigned_leftover_replica_is_counted_once() {
 #[test]
 fn a_change_blocked_by_leftover_replicas_waits_or_reports_them() {
     let drain_beside_leftover = |seconds| {
-        let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 1_400], 0);
-        world.converge();
+        let mut world = World::converged_with_memory(&[4_096, 4_096, 4_096, 1_400]);
         world.leftover_replicas = (vec![(NodeId(4), GroupId(9), GIB / 2)], world.now_s + seconds);
-        world.submit(Command::Drain(NodeId(1)))
+        world.drain(1)
     };
     assert_eq!(drain_beside_leftover(5), Ok(()));
-    let objection = drain_beside_leftover(60).unwrap_err();
-    assert!(objection.to_string().starts_with("n4 still holds 512.0 MiB "), "{objection}");
-    assert!(objection.remedy().starts_with("try again"), "{}", objection.remedy());
+    let violation = drain_beside_leftover(60).unwrap_err();
+    assert!(violation.to_string().starts_with("n4 still holds 512.0 MiB "), "{violation}");
+    assert!(violation.remedy().starts_with("try again"), "{}", violation.remedy());
 }
 
 #[test]
@@ -309,55 +274,41 @@ fn a_command_uses_sizes_reported_after_its_arrival() {
     world.fill_percent = 10;
     world.run(10);
     world.fill_percent = 100;
-    assert!(matches!(
-        world.submit(Command::Drain(NodeId(1))),
-        Err(Violation::TooFull { node: NodeId(4), .. })
-    ));
+    assert!(matches!(world.drain(1), Err(Violation::TooFull { node: NodeId(4), .. })));
     world.supervisor = Supervisor::default();
     world.unreported_groups.insert(GroupId(1));
-    assert!(
-        world.submit(Command::Drain(NodeId(1))).is_err(),
-        "a new leader hears it from the followers"
-    );
+    assert!(world.drain(1).is_err(), "a new leader hears it from the followers");
     world.kill([1, 2, 3]);
     world.supervisor = Supervisor::default();
-    assert_eq!(world.submit(Command::Drain(NodeId(1))), Err(Violation::UnknownSize(GroupId(1))));
+    assert_eq!(world.drain(1), Err(Violation::UnknownSize(GroupId(1))));
 }
 
 #[test]
 fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
-    let mut world = World::with_gathered_slots(&[4_096; 5], 0);
-    world.converge();
+    let mut world = World::converged_with_memory(&[4_096; 5]);
     world.set_maintenance(4, true);
     world.kill([5]);
-    assert!(matches!(
-        world.submit(Command::Drain(NodeId(1))),
-        Err(Violation::Down { node: NodeId(5), .. })
-    ));
+    assert!(matches!(world.drain(1), Err(Violation::Down { node: NodeId(5), .. })));
     world.down.clear();
-    world.submit(Command::Drain(NodeId(1))).unwrap();
+    world.drain(1).unwrap();
     assert_eq!(world.members(1), [2, 3, 5]);
-    assert!(matches!(
-        world.submit(Command::Drain(NodeId(2))),
-        Err(Violation::InMaintenance { node: NodeId(4), .. })
-    ));
+    assert!(matches!(world.drain(2), Err(Violation::InMaintenance { node: NodeId(4), .. })));
 
     let mut world = World::new_converged(6, 3);
     world.set_maintenance(2, true);
-    assert!(matches!(world.submit(Command::Drain(NodeId(1))), Err(Violation::ZoneLoss { .. })));
+    assert!(matches!(world.drain(1), Err(Violation::ZoneLoss { .. })));
     world.set_maintenance(2, false);
     world.kill([1, 2]);
     for id in [1, 2] {
-        world.submit(Command::Drain(NodeId(id))).expect("the zone is gone");
+        world.drain(id).expect("the zone is gone");
     }
-    assert!(world.master.latest().all_groups().all(|it| world.live_members(it).len() == 3));
+    assert!(world.map().all_groups().all(|it| world.live_members(it).len() == 3));
 }
 
 #[test]
 fn the_plan_announces_only_feasible_replacements() {
     let said = |mebibytes: &[u64], dead: &[u64]| {
-        let mut world = World::with_gathered_slots(mebibytes, 0);
-        world.converge();
+        let mut world = World::converged_with_memory(mebibytes);
         for &id in dead {
             world.kill([id]);
             world.run(10);
@@ -365,24 +316,20 @@ fn the_plan_announces_only_feasible_replacements() {
         world.waits()
     };
     let join = "no other node has room for a replica; let one join";
-    assert_eq!(
-        said(&[4_096; 3], &[3]),
-        format!("n3 is down, and cannot be replaced in g0,g1,g2,g3: {join}")
-    );
-    assert!(
-        said(&[4_096, 4_096, 4_096, 512], &[3]).ends_with(&format!("min, but not in g1: {join}"))
-    );
+    let no_spare = said(&[4_096; 3], &[3]);
+    assert_eq!(no_spare, format!("n3 is down, and cannot be replaced in g0,g1,g2,g3: {join}"));
+    let small_spare = said(&[4_096, 4_096, 4_096, 512], &[3]);
+    assert!(small_spare.ends_with(&format!("min, but not in g1: {join}")));
     assert!(said(&[4_096; 4], &[3]).ends_with(" min"));
     assert!(said(&[4_096; 7], &[4, 5]).contains("it has no majority"));
 }
 
 /// Creates seven nodes with all keys on the first three, and kills two spares. Returns the groups without a majority.
 fn world_with_dead_spares() -> (World, Vec<GroupId>) {
-    let mut world = World::with_gathered_slots(&[4_096; 7], 0);
-    world.converge();
+    let mut world = World::converged_with_memory(&[4_096; 7]);
     world.kill([4, 5]);
     world.run(10);
-    let groups = world.master.latest().groups.iter();
+    let groups = world.map().groups.iter();
     let stranded: Vec<_> =
         groups.filter(|it| world.live_members(it).len() < 2).map(|it| it.id).collect();
     assert_ne!(stranded, []);
@@ -402,11 +349,9 @@ fn keys_spread_around_idle_groups_that_have_no_majority() {
                 world.fill_percent = 210;
                 world.run(20);
             }
-            let owners = world.master.latest().owning_groups();
-            assert!(
-                owners.len() > 1 && !owners.iter().any(|it| stranded.contains(it)),
-                "{owners:?}"
-            );
+            let owners = world.map().owning_groups();
+            assert!(owners.len() > 1, "{owners:?}");
+            assert!(!owners.iter().any(|it| stranded.contains(it)), "{owners:?}");
         }
     }
 }
@@ -419,8 +364,7 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
     world.run(10);
     let command = Command::Arrange(Layout::Pinned);
     assert!(matches!(world.submit(command.clone()), Err(Violation::UnknownSize(_))));
-    let time = Time(world.now_s * 1_000_000);
-    world.request(&Request { command, time, is_forced: true, memory: None }).unwrap();
+    world.request(&Request { command, time: world.now(), is_forced: true, memory: None }).unwrap();
     assert_eq!(world.owner_count(), 1);
 }
 
@@ -440,7 +384,7 @@ fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
 #[test]
 fn recovery_restores_replicas_of_idle_groups_unless_set_manually() {
     let mut world = World::with_gathered_slots(&[4_096; 3], 0);
-    let map = world.master.latest().clone();
+    let map = world.map().clone();
     let (newest, epoch) = (map.clone(), map.epoch + 1);
     world.master.reconcile(newest, epoch, &[], crate::LostSlots::default(), WallTime(0)).unwrap();
     for (group, author) in [(1, None), (2, None), (3, Some("admin"))] {
@@ -466,11 +410,7 @@ fn only_evictable_bytes_count_as_free_for_a_drain_or_repair() {
                 world.kill([4]);
                 world.run(340);
             } else {
-                assert_eq!(
-                    world.submit(Command::Drain(NodeId(4))).is_ok(),
-                    fits,
-                    "{kept_percent:?}"
-                );
+                assert_eq!(world.drain(4).is_ok(), fits, "{kept_percent:?}");
             }
             assert_eq!(world.bytes(NodeId(4)) == 0, fits, "{kept_percent:?}");
         }
@@ -486,16 +426,16 @@ fn a_loading_group_does_not_count_as_empty() {
     let command = Command::Drain(NodeId(1));
     let request = Request { command, time: Time(0), is_forced: false, memory: None };
     let (master, settled_groups) = (&world.master, &BTreeSet::new());
-    let seat = View { master, version: world.version, leader: NodeId(1), settled_groups };
-    let now = Time(world.now_s * 1_000_000);
-    assert_eq!(world.supervisor.admit(now, seat, &BTreeSet::new(), &request), Verdict::Deferred);
+    let view = View { master, version: world.version, leader: NodeId(1), settled_groups };
+    let now = world.now();
+    assert_eq!(world.supervisor.admit(now, view, &BTreeSet::new(), &request), Verdict::Deferred);
     world.reports.values_mut().for_each(|state| state.partial.clear());
     assert!(matches!(world.request(&request), Err(Violation::TooFull { .. })));
 }
 
 /// Applies a random operator command or fault. Fails if the safety check rejects the command.
 fn perturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<(), Violation> {
-    let map = world.master.latest().clone();
+    let map = world.map().clone();
     let (id, group) =
         (random.choice(&map.nodes).unwrap().id, random.choice(&map.groups).unwrap().id);
     match random.u8(..16) {
@@ -553,7 +493,7 @@ fn random_changes_stay_safe_and_converge() {
         for _ in 0..16 {
             match perturb(&mut world, &mut random, zones) {
                 Ok(()) => admitted += 1,
-                Err(objection) => _ = refused.insert(objection.remedy()),
+                Err(violation) => _ = refused.insert(violation.remedy()),
             }
             world.run(random.u64(..16));
         }
@@ -562,7 +502,7 @@ fn random_changes_stay_safe_and_converge() {
         world.down.clear();
         world.converge();
         let is_explained = world.waits().contains("is drained, but");
-        assert!(!world.master.latest().has_drained_members() || is_explained, "{}", world.waits());
+        assert!(!world.map().has_drained_members() || is_explained, "{}", world.waits());
     }
     assert!(admitted > 300 && refused.len() >= 4, "{admitted} admitted; refused: {refused:?}");
 }
