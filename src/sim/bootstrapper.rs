@@ -52,11 +52,8 @@ impl Bootstrapper {
         }
         let origin =
             self.bootstrap.decision().expect("all nodes have the same groups and lanes")?;
-        Some(
-            self.bootstrap
-                .cluster(origin, self.new_cluster.clone(), decode_map)
-                .expect("a valid map"),
-        )
+        let cluster = self.bootstrap.cluster(origin, self.new_cluster.clone(), decode_map);
+        Some(cluster.expect("a valid map"))
     }
 
     pub(super) fn receive(
@@ -97,12 +94,8 @@ impl Bootstrapper {
         let inquiry = self.sockets.remove(&wire).expect("it is open").queried_node;
         out.close(wire, if inquiry.is_some() { Side::Caller } else { Side::Callee });
         if let Some((node, address)) = inquiry {
-            self.bootstrap.handle_reply(
-                out.now,
-                node,
-                &address,
-                reply.ok_or_else(|| "no answer".to_owned()),
-            );
+            let reply = reply.ok_or_else(|| "no answer".to_owned());
+            self.bootstrap.handle_reply(out.now, node, &address, reply);
         }
     }
 }

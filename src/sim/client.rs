@@ -1,7 +1,7 @@
 //! A client of a simulated cluster: the production client, driven by the simulator instead of sockets.
 //!
 //! ```text
-//!   Chooser ──command──▶ client::core::Core ──actions──▶ World (connect, send, close, timer)
+//!  generator ─command──▶ client::core::Core ──actions──▶ World (connect, send, close, timer)
 //!      ▲                       │     ▲                      │
 //!      └──answer── Record ◀────┘     └──bytes, time─────────┘
 //! ```
@@ -138,7 +138,7 @@ impl Client {
         match *happened {
             ClientEvent::Timer { .. } => self.core.handle_timeout(now),
             ClientEvent::Connected { connection } => {
-                self.core.handle_connected(local_id(connection), now)
+                self.core.handle_connected(local_id(connection), now);
             }
             ClientEvent::Received { connection, ref bytes } => {
                 self.core.handle_bytes(local_id(connection), bytes, now);
@@ -152,10 +152,7 @@ impl Client {
 
     /// Submits one operation, to be recorded in the history.
     pub(super) fn submit(&mut self, key: Vec<u8>, operation: Operation, now: Time) {
-        let ticket = self.next_request_id;
-        self.next_request_id += 1;
-        let command = native_command(&key, &operation);
-        self.core.submit(now, ticket, command).expect("within the limits of key and value");
+        let ticket = self.submit_command(native_command(&key, &operation), now);
         self.add_pending(ticket, key, operation, now);
     }
 
@@ -168,18 +165,20 @@ impl Client {
         let once = self.random.bool();
         let token =
             self.session_token.as_deref().filter(|_| once).map(|token| (token, self.next_sequence));
-        let guise = RedisCall::encode(&key, &operation, in_transaction, token);
-        let Some((guise, call, reads)) = guise else { return self.submit(key, operation, now) };
+        let encoded = RedisCall::encode(&key, &operation, in_transaction, token);
+        let Some((redis_call, call, reads)) = encoded else {
+            return self.submit(key, operation, now);
+        };
         self.next_sequence += 1;
         let ticket = self.submit_call(&key, &call, reads, now);
-        self.redis_operations.insert(ticket, guise);
+        self.redis_operations.insert(ticket, redis_call);
         self.add_pending(ticket, key, operation, now);
     }
 
     /// Submits a request that is not recorded in the history.
-    fn submit_unrecorded(&mut self, key: &[u8], call: &[u8], aside: Purpose, now: Time) {
+    fn submit_unrecorded(&mut self, key: &[u8], call: &[u8], purpose: Purpose, now: Time) {
         let ticket = self.submit_call(key, call, false, now);
-        self.unrecorded_calls.insert(ticket, aside);
+        self.unrecorded_calls.insert(ticket, purpose);
     }
 
     /// Submits limit test `number`: the encoded command `call` on `key`. `reads` says whether it is read-only.
@@ -196,7 +195,7 @@ impl Client {
     }
 
     pub(super) fn has_pending_trials(&self) -> bool {
-        self.unrecorded_calls.values().any(|aside| matches!(aside, Purpose::LimitTest(_)))
+        self.unrecorded_calls.values().any(|purpose| matches!(purpose, Purpose::LimitTest(_)))
     }
 
     pub(super) fn take_trial_outcomes(&mut self) -> Vec<(usize, Status)> {
@@ -209,9 +208,12 @@ impl Client {
 
     /// Submits an encoded Redis command, and returns its ticket.
     fn submit_call(&mut self, key: &[u8], call: &[u8], reads: bool, now: Time) -> u64 {
+        self.submit_command(Command::Call { key, call, reads }, now)
+    }
+
+    fn submit_command(&mut self, command: Command<'_>, now: Time) -> u64 {
         let ticket = self.next_request_id;
         self.next_request_id += 1;
-        let command = Command::Call { key, call, reads };
         self.core.submit(now, ticket, command).expect("within the limits of key and value");
         ticket
     }
@@ -221,11 +223,11 @@ impl Client {
         let is_due =
             |watching: &mut WatchTransaction| watching.due_at <= now && !self.is_shutting_down;
         for watching in self.watch_transactions.extract_if(.., is_due).collect::<Vec<_>>() {
-            let (call, guise) = watching.next_call();
+            let (call, redis_call) = watching.next_call();
             let ticket = self.submit_call(&watching.key, &call, false, now);
-            if let Some(guise) = guise {
-                self.add_pending(ticket, watching.key, guise.operation.clone(), now);
-                self.redis_operations.insert(ticket, guise);
+            if let Some(redis_call) = redis_call {
+                self.add_pending(ticket, watching.key, redis_call.operation.clone(), now);
+                self.redis_operations.insert(ticket, redis_call);
             } else {
                 self.unrecorded_calls.insert(ticket, Purpose::WatchRequest(watching));
             }
@@ -237,10 +239,9 @@ impl Client {
         if self.is_shutting_down {
             return;
         }
-        for repeat in self.retries.extract_if(.., |repeat| repeat.due_at <= now).collect::<Vec<_>>()
-        {
-            if repeat.is_reply_retained(self.next_sequence) {
-                let OnceRetry { key, call, first_reply, .. } = repeat;
+        for retry in self.retries.extract_if(.., |retry| retry.due_at <= now).collect::<Vec<_>>() {
+            if retry.is_reply_retained(self.next_sequence) {
+                let OnceRetry { key, call, first_reply, .. } = retry;
                 self.submit_unrecorded(&key, &call, Purpose::Retry(first_reply), now);
             }
         }
@@ -256,10 +257,8 @@ impl Client {
         let ticket = self.next_request_id;
         let batch: Vec<_> = commands.iter().map(|(key, it)| native_command(key, it)).collect();
         self.core.submit_multi(now, ticket, &batch).expect("within all limits, and of one slot");
-        let client = self.id;
         for (key, operation) in commands {
-            let begun = Begun { client, key, operation, invoked: now };
-            self.pending.insert(self.next_request_id, begun);
+            self.add_pending(self.next_request_id, key, operation, now);
             self.next_request_id += 1;
         }
     }
@@ -279,63 +278,62 @@ impl Client {
     /// If the client receives an invalid outcome.
     pub(super) fn run_due_work(
         &mut self,
-        habits: Option<&Workload>,
+        workload: Option<&Workload>,
         world: &mut World,
         records: &mut Records,
     ) -> Result<(), Failure> {
-        let habits = habits.filter(|_| self.is_active);
+        let workload = workload.filter(|_| self.is_active);
         self.drive_io(world, records)?;
-        if let Some(habits) = habits {
+        if let Some(workload) = workload {
             self.send_retries(world.now());
             self.advance_transactions(world.now());
-            self.submit_generated(habits, world.now());
+            self.submit_generated(workload, world.now());
             self.drive_io(world, records)?;
         }
-        if let Some((key, call, reads)) =
-            self.probe.as_mut().and_then(|it| it.poll_request(world.now()))
-        {
+        let probe_request = self.probe.as_mut().and_then(|it| it.poll_request(world.now()));
+        if let Some((key, call, reads)) = probe_request {
             let ticket = self.submit_call(&key, &call, reads, world.now());
             self.unrecorded_calls.insert(ticket, Purpose::Probe);
             self.drive_io(world, records)?;
         }
-        if let Some(at) = self.deadline(habits) {
+        if let Some(at) = self.deadline(workload) {
             world.set_timer(self.id, at);
         }
         Ok(())
     }
 
     /// Generates and submits a command, if one is due and the in-flight limit allows it.
-    fn submit_generated(&mut self, habits: &Workload, now: Time) {
-        if self.is_shutting_down
-            || now < self.next_command_at
-            || self.pending.len() >= habits.outstanding_max
-        {
+    fn submit_generated(&mut self, workload: &Workload, now: Time) {
+        let is_full = self.pending.len() >= workload.outstanding_max;
+        if self.is_shutting_down || now < self.next_command_at || is_full {
             return;
         }
-        let mut commands = self.generator.generate(habits);
+        let mut commands = self.generator.generate(workload);
         match commands.pop() {
             Some((key, operation)) if commands.is_empty() => {
-                self.submit_single(habits, key, operation, now);
+                self.submit_single(workload, key, operation, now);
             }
             last => {
                 commands.extend(last);
                 self.submit_batch(commands, now);
             }
         }
-        self.next_command_at = now + Micros(self.generator.pause_us(habits));
+        self.next_command_at = now + Micros(self.generator.pause_us(workload));
     }
 
     /// Submits one generated operation, sometimes as a Redis command along with an unrecorded random write.
-    fn submit_single(&mut self, habits: &Workload, key: Vec<u8>, operation: Operation, now: Time) {
-        let is_call = self.random.u32(0..100) < habits.redis_percent;
-        if is_call && self.unrecorded_calls.len() < habits.outstanding_max {
+    fn submit_single(
+        &mut self,
+        workload: &Workload,
+        key: Vec<u8>,
+        operation: Operation,
+        now: Time,
+    ) {
+        let is_call = self.random.u32(0..100) < workload.redis_percent;
+        if is_call && self.unrecorded_calls.len() < workload.outstanding_max {
             if self.session_token.is_none() {
-                self.submit_unrecorded(
-                    &key,
-                    &call_of(["SESSION", "OPEN"]),
-                    Purpose::OpenSession,
-                    now,
-                );
+                let open = call_of(["SESSION", "OPEN"]);
+                self.submit_unrecorded(&key, &open, Purpose::OpenSession, now);
             }
             let call = calls::random_write(&key, &mut self.random);
             self.submit_unrecorded(&key, &call, Purpose::RandomCommand, now);
@@ -360,9 +358,9 @@ impl Client {
     }
 
     /// Returns when the client must next be polled.
-    fn deadline(&self, habits: Option<&Workload>) -> Option<Time> {
-        let room = |habits: &Workload| self.pending.len() < habits.outstanding_max;
-        let may_begin = !self.is_shutting_down && habits.is_some_and(room);
+    fn deadline(&self, workload: Option<&Workload>) -> Option<Time> {
+        let room = |workload: &Workload| self.pending.len() < workload.outstanding_max;
+        let may_begin = !self.is_shutting_down && workload.is_some_and(room);
         let begins = may_begin.then_some(self.next_command_at);
         let calls = self.probe.as_ref().and_then(Probe::deadline);
         [self.core.deadline(), begins, calls, Some(self.ends_at)].into_iter().flatten().min()

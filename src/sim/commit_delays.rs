@@ -50,22 +50,14 @@ impl CommitDelays {
     ) -> Option<RouteDelay> {
         let route = network.route_of(wire).filter(|_| now < self.ends_at)?;
         let is_due = self.last_delay.is_none_or(|jam| jam.until + DELAY_COOLDOWN <= now);
-        let begins = is_due
-            && DELAY_ONE_IN
-                .iter()
-                .any(|&(step, among)| contains_txn_step(bytes, step) && random.u32(..among) == 0);
+        let is_hit = |(step, one_in)| contains_txn_step(bytes, step) && random.u32(..one_in) == 0;
+        let begins = is_due && DELAY_ONE_IN.into_iter().any(is_hit);
         if begins {
             // Delay the reply direction only for a commit, because a late reply does not affect a `RUN` step.
-            let delayed_side = if !contains_txn_step(bytes, Step::Run) && random.bool() {
-                Side::Caller
-            } else {
-                Side::Callee
-            };
-            self.last_delay = Some(RouteDelay {
-                route,
-                delayed_side,
-                until: self.ends_at.min(now + Micros(random.u64(DELAY_MICROS))),
-            });
+            let delays_reply = !contains_txn_step(bytes, Step::Run) && random.bool();
+            let delayed_side = if delays_reply { Side::Caller } else { Side::Callee };
+            let until = self.ends_at.min(now + Micros(random.u64(DELAY_MICROS)));
+            self.last_delay = Some(RouteDelay { route, delayed_side, until });
         }
         let jam = self.last_delay.filter(|jam| jam.route == route && now < jam.until)?;
         network.delay_until(wire, jam.delayed_side, jam.until);

@@ -1,8 +1,8 @@
 //! The disk of a simulated node: a model of how `io` uses a data directory, in virtual time.
 //!
 //! ```text
-//!   effects ──▶ operations under way, each with the time it is due ──▶ poll: completions, in any order
-//!                        │ kill: each write is there, or is not
+//!   effects ──▶ operations in flight, each with the time it is due ──▶ poll: completions, in any order
+//!                        │ crash: each write is there, or is not
 //!                        ▼ power loss: any sectors of it are
 //!               volumes: root, one for each core ──▶ start: what `io::data_dir` would find
 //! ```
@@ -406,13 +406,12 @@ impl Disk {
     pub(super) fn copy(&self) -> DiskContents {
         let copy =
             |core: &CoreFiles| CoreFiles { volume: core.volume.clone(), ..CoreFiles::default() };
-        let layouts = self
-            .dir_layouts
-            .iter()
-            .map(|(&layout, cores)| (layout, cores.iter().map(copy).collect()));
+        let layouts = self.dir_layouts.iter();
         DiskContents {
             root_dir: self.root_dir.clone(),
-            dir_layouts: layouts.collect(),
+            dir_layouts: layouts
+                .map(|(&id, cores)| (id, cores.iter().map(copy).collect()))
+                .collect(),
             current_layout: self.current_layout,
         }
     }

@@ -4,7 +4,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::limits::SESSIONS_MAX;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_placement::{META, ShardMap};
-use sunstar_reactor::{Effects, GroupOperation, Input, Offline, Survivor, VoterOverride};
+use sunstar_reactor::{Effects, GroupOperation, Input, Offline, Reactor, Survivor, VoterOverride};
 use sunstar_wire::client::encode_open_session;
 
 use super::disk::Output;
@@ -60,8 +60,7 @@ impl World {
     /// Re-adds voters after `recover-quorum`, as an operator would. Returns whether every node votes in every group.
     pub(super) fn restore_voters(&mut self) -> bool {
         let (voters, map) = (self.members(), self.env.map.clone());
-        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
-        let replicas = processes.flat_map(|it| it.cores().flat_map(|core| core.reactor.replicas()));
+        let replicas = self.reactors().flat_map(Reactor::replicas);
         let restored: Vec<GroupId> =
             replicas.filter(|it| it.is_voter && it.is_intact).map(|it| it.group).collect();
         let mut short: Vec<GroupId> = map.all_groups().map(|info| info.id).collect();
@@ -87,10 +86,8 @@ impl World {
         for request in 1..=room.min(SESSIONS_PER_TURN) {
             let mut frame = Vec::new();
             encode_open_session(request, group, &mut frame);
-            core.step(
-                now,
-                Input::ClientFrame { connection: NO_SOCKET, frame: &AlignedBuf::copy_of(&frame) },
-            );
+            let frame = &AlignedBuf::copy_of(&frame);
+            core.step(now, Input::ClientFrame { connection: NO_SOCKET, frame });
         }
         process.wake(env, home);
         room == 0

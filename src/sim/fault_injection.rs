@@ -66,9 +66,8 @@ impl World {
         for &fault in Fault::ALL {
             self.fault_mix.disable(fault);
         }
-        for &(fault, every) in
-            MAP_CHURN_FAULTS.iter().filter(|(it, _)| !without.contains(it.name()))
-        {
+        let enabled = MAP_CHURN_FAULTS.iter().filter(|(it, _)| !without.contains(it.name()));
+        for &(fault, every) in enabled {
             self.enable_fault(fault, every);
         }
     }
@@ -126,8 +125,7 @@ impl World {
 
     /// Kills a node's process, if it is running.
     pub fn kill(&mut self, id: NodeId) {
-        let Self { nodes, env, .. } = self;
-        if nodes.get_mut(&id).expect("a node of the cluster").kill(env) {
+        if self.nodes.get_mut(&id).expect("a node of the cluster").kill(&mut self.env) {
             self.on_process_death(id, Fault::Crash);
         }
     }
@@ -210,10 +208,10 @@ impl World {
             Fault::Break => self.break_random_connection(id),
             Fault::BadWeather => self.degrade_network(),
             Fault::ClockRate | Fault::ClockJump | Fault::ClockSet => {
-                self.inject_clock_fault(fault, id)
+                self.inject_clock_fault(fault, id);
             }
             Fault::DiskFull | Fault::DiskSlow | Fault::DiskHeld => {
-                self.inject_disk_fault(fault, id)
+                self.inject_disk_fault(fault, id);
             }
             Fault::WriteError => self.inject_write_error(id),
             Fault::Transfer | Fault::Reconfigure => self.change_random_group(fault, id),
@@ -245,8 +243,7 @@ impl World {
             FaultEnd::NormalNetwork => self.env.network.conditions = self.shape.network,
             FaultEnd::FreeDiskSpace(id) => self.node_mut(id).disk.set_full(false),
             FaultEnd::ResumeDisk(id) => {
-                let Self { nodes, env, .. } = self;
-                nodes.get_mut(&id).expect("a node of the cluster").resume_disk(env);
+                self.nodes.get_mut(&id).expect("a node of the cluster").resume_disk(&mut self.env);
             }
             FaultEnd::UnblockCoreQueues(id) => self.set_core_queues_full(id, false),
             FaultEnd::RestoreDiskSpeed(id) => self.node_mut(id).disk.speed_mut().slowdown = 1,
@@ -254,8 +251,7 @@ impl World {
     }
 
     fn resume(&mut self, id: NodeId, life: Option<Pid>) {
-        let Self { nodes, env, .. } = self;
-        nodes.get_mut(&id).expect("a node of the cluster").resume(env, life);
+        self.nodes.get_mut(&id).expect("a node of the cluster").resume(&mut self.env, life);
     }
 
     /// Schedules the next occurrence of `fault`, if that kind is enabled.
@@ -433,8 +429,7 @@ impl World {
 
     /// Ends a process whose shutdown grace period is over, and schedules its restart.
     pub(super) fn finish_shutdown(&mut self, id: NodeId) {
-        let Self { nodes, env, .. } = self;
-        nodes.get_mut(&id).expect("a node of the cluster").kill(env);
+        self.nodes.get_mut(&id).expect("a node of the cluster").kill(&mut self.env);
         let down = period(self.fault_mix.rng_for(Fault::Stop), CRASH_DOWNTIME);
         self.restart_in(down, id);
     }

@@ -92,10 +92,8 @@ const EXCLUSIVE_FAULT_SETS: &[&[Fault]] = &[
 impl FaultMix {
     /// Randomly selects a run's kinds of faults and their rates.
     pub(super) fn new(shape: &Spec, mut random: fastrand::Rng) -> Self {
-        let mut kinds: Vec<FaultSource> = Fault::ALL
-            .iter()
-            .map(|_| FaultSource { interval: None, random: random.fork() })
-            .collect();
+        let disabled = |_| FaultSource { interval: None, random: random.fork() };
+        let mut kinds: Vec<FaultSource> = Fault::ALL.iter().map(disabled).collect();
         for &(fault, every) in FAULT_INTERVALS {
             let rarely = 1 << random.u32(0..5);
             let chosen = random.bool();

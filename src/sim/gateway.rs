@@ -84,10 +84,10 @@ impl Process {
     }
 
     /// Performs the gateway's outputs.
-    pub(super) fn pump_gateway(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
-        let now = reach.now;
+    pub(super) fn pump_gateway(&mut self, core: CoreId, io: &mut IoContext<'_>) {
+        let now = io.now;
         if self.core(core).transport.as_ref().is_some_and(|it| !it.gateway.orders_pipelines()) {
-            reach.env.pipelines_unordered_at = now;
+            io.env.pipelines_unordered_at = now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
             let version = reactor.cluster_version().max(reactor.imminent_version(now));
@@ -102,9 +102,7 @@ impl Process {
             && let Some(output) = transport.poll(now, &NodeStats::default)
         {
             match output {
-                TransportOutput::Gateway(output) => {
-                    self.perform_gateway_output(core, reach, output)
-                }
+                TransportOutput::Gateway(output) => self.perform_gateway_output(core, io, output),
                 TransportOutput::ToLocalReactor(connection) => {
                     let Core { transport, reactor, has_input, .. } = self.core(core);
                     *has_input = true;
@@ -116,14 +114,14 @@ impl Process {
                     self.core(core).step(now, Input::ClientClosed { connection });
                 }
                 TransportOutput::Dial(connection, address) => {
-                    let wire = self.dial(reach.env, core, &address, Role::Forward(connection));
+                    let wire = self.dial(io.env, core, &address, Role::Forward(connection));
                     self.core(core).transport().finish_dial(connection, Some(wire), now);
                 }
                 TransportOutput::Forward(wire, bytes) => {
-                    reach.env.maybe_delay_commit(wire, &bytes);
-                    self.send_bytes(reach.env, wire, &bytes);
+                    io.env.maybe_delay_commit(wire, &bytes);
+                    self.send_bytes(io.env, wire, &bytes);
                 }
-                TransportOutput::CloseRemote(wire) => _ = self.drop_socket(reach.env, wire),
+                TransportOutput::CloseRemote(wire) => _ = self.drop_socket(io.env, wire),
             }
         }
         if let Some(transport) = &self.core(core).transport {
@@ -131,31 +129,29 @@ impl Process {
         }
     }
 
-    fn perform_gateway_output(&mut self, core: CoreId, reach: &mut IoContext<'_>, output: Output) {
+    fn perform_gateway_output(&mut self, core: CoreId, io: &mut IoContext<'_>, output: Output) {
         match output {
             Output::Send { connection, bytes } => {
-                self.send_bytes(reach.env, wire_of(connection), &bytes);
+                self.send_bytes(io.env, wire_of(connection), &bytes);
             }
             Output::SendAndConfirm { connection, bytes } => {
-                self.send_bytes(reach.env, wire_of(connection), &bytes);
+                self.send_bytes(io.env, wire_of(connection), &bytes);
                 self.core(core).transport().gateway.on_reply_written(connection);
             }
             // Close immediately: a simulated socket accepts all writes at once, so no output is left to flush.
             Output::Close { connection } | Output::Disconnect { connection, .. } => {
-                self.close(core, reach, wire_of(connection));
+                self.close(core, io, wire_of(connection));
             }
             Output::ToCore { core: to, message } => {
-                reach
-                    .env
-                    .post(self.address(CoreId(to)), InboxItem::Gateway(core, Box::new(message)));
+                io.env.post(self.address(CoreId(to)), InboxItem::Gateway(core, Box::new(message)));
             }
             Output::PauseKeyRemoval { until } => {
-                self.core(core).step(reach.now, Input::ClientsPaused { until });
+                self.core(core).step(io.now, Input::ClientsPaused { until });
             }
             Output::ReportChanges { enabled } => {
-                self.core(core).step(reach.now, Input::TrackChanges { enabled });
+                self.core(core).step(io.now, Input::TrackChanges { enabled });
             }
-            Output::PubSub(message) => self.core(core).step(reach.now, Input::PubSub(message)),
+            Output::PubSub(message) => self.core(core).step(io.now, Input::PubSub(message)),
             // These outputs only bound socket memory, which is not simulated.
             Output::PauseReading { .. }
             | Output::ResumeReading { .. }
@@ -169,7 +165,7 @@ impl Process {
     }
 
     /// Runs the gateway's timers, and refreshes its view of the cluster.
-    pub(super) fn tick_gateway(&mut self, core: CoreId, reach: &IoContext<'_>) {
+    pub(super) fn tick_gateway(&mut self, core: CoreId, io: &IoContext<'_>) {
         let is_leaving = self.is_shutting_down;
         let own = self.core(core);
         let view = own.updated_cluster_view();
@@ -180,13 +176,13 @@ impl Process {
         if is_leaving && own.reactor.has_handed_over() {
             gateway.begin_shutdown();
         }
-        if reach.env.uses_small_chunks {
+        if io.env.uses_small_chunks {
             gateway.set_chunk_limits(UNCHUNKED_BYTES_MAX, CHUNK_BYTES_MIN);
         }
-        gateway.set_wall_offset(reach.wall_offset);
+        gateway.set_wall_offset(io.wall_offset);
         let unfinished = own.reactor.open_txns();
-        gateway.resolve_abandoned(&unfinished, reach.now);
-        gateway.tick(reach.now);
+        gateway.resolve_abandoned(&unfinished, io.now);
+        gateway.tick(io.now);
         if gateway.is_busy() || !unfinished.is_empty() {
             self.mark_busy();
         }
@@ -211,10 +207,8 @@ impl Core {
             && !self.has_input;
         let old = self.transport.as_ref()?.gateway.view();
         let (map, peers) = (self.peering.map(), self.peering.nodes());
-        let leaders = map
-            .groups
-            .iter()
-            .filter_map(|group| Some((group.id, self.reactor.nearest_leader_of(group.id)?)));
+        let groups = map.groups.iter().map(|group| group.id);
+        let leaders = groups.filter_map(|id| Some((id, self.reactor.nearest_leader_of(id)?)));
         let is_same = old.map.epoch == map.epoch
             && (has_rested
                 || leaders.clone().eq(old.leaders.iter().map(|(&group, &node)| (group, node))))
@@ -224,18 +218,12 @@ impl Core {
         if is_same {
             return None;
         }
-        let me = NodeView {
-            resp_address: Some(Port::Redis.address(old.node)),
-            is_up: true,
-            ..NodeView::default()
-        };
+        let resp_address = Some(Port::Redis.address(old.node));
+        let me = NodeView { resp_address, is_up: true, ..NodeView::default() };
         let mut nodes = BTreeMap::from([(old.node, me)]);
         for (&id, peer) in peers {
-            let resp_address = peer.resp_address.clone();
-            nodes.insert(
-                id,
-                NodeView { resp_address, plain_address: None, is_up: peer.up, since: peer.up_at },
-            );
+            let (resp_address, is_up, since) = (peer.resp_address.clone(), peer.up, peer.up_at);
+            nodes.insert(id, NodeView { resp_address, plain_address: None, is_up, since });
         }
         Some(View { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })
     }

@@ -340,9 +340,8 @@ impl World {
     }
 
     fn is_group_isolated(&self, group: GroupId) -> bool {
-        self.map()
-            .group(group)
-            .is_some_and(|info| loses_quorum_without(info, &self.fault_targets.isolated_nodes))
+        let isolated = &self.fault_targets.isolated_nodes;
+        self.map().group(group).is_some_and(|info| loses_quorum_without(info, isolated))
     }
 
     fn isolate_nodes(&mut self, nodes: Vec<NodeId>) {
@@ -362,11 +361,8 @@ impl World {
 
     fn destroy_isolated_nodes(&mut self) {
         self.fault_counts.increment(Fault::GroupLost);
-        for node in self
-            .nodes
-            .values_mut()
-            .filter(|node| self.fault_targets.isolated_nodes.contains(&node.id))
-        {
+        let isolated = &self.fault_targets.isolated_nodes;
+        for node in self.nodes.values_mut().filter(|node| isolated.contains(&node.id)) {
             node.retire(&mut self.env);
         }
     }

@@ -97,26 +97,26 @@ struct LifecycleRun<'a, 'b> {
 
 /// Runs the lifecycle simulation of `seed`, without the scenarios that `limits` excludes.
 pub(super) fn run_lifecycle(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
-    let mut story = LifecycleRun::new(seed, watch);
-    let failure = story.run_scenarios(limits).err();
+    let mut run = LifecycleRun::new(seed, watch);
+    let failure = run.run_scenarios(limits).err();
     let mut faults = BTreeMap::new();
-    for &(_, event) in &story.events {
+    for &(_, event) in &run.events {
         *faults.entry(event.to_owned()).or_default() += 1;
     }
-    let Spec { groups, gathers_slots: gathers, lanes, .. } = story.world.shape;
-    let founders: Vec<usize> = story.clusters.iter().map(|it| it.first_nodes.len()).collect();
-    let simulated = Micros(story.world.now().0);
+    let Spec { groups, gathers_slots, lanes, .. } = run.world.shape;
+    let founders: Vec<usize> = run.clusters.iter().map(|it| it.first_nodes.len()).collect();
+    let simulated = Micros(run.world.now().0);
     Report {
         seed,
         shape: format!(
-            "{founders:?} founders, {groups} groups, {lanes} lanes, gathered: {gathers}; {:?}",
-            story.events
+            "{founders:?} founders, {groups} groups, {lanes} lanes, gathered: {gathers_slots}; {:?}",
+            run.events
         ),
         simulated,
         stormy: simulated,
         faults,
-        commands: story.clients.command_counts,
-        trace_hash: story.world.trace_hash(),
+        commands: run.clients.command_counts,
+        trace_hash: run.world.trace_hash(),
         failure,
         ..Report::default()
     }
@@ -126,37 +126,30 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
     fn new(seed: u64, observer: &'a mut Monitor<'b>) -> Self {
         let mut random = Rng::with_seed(seed ^ 0x0073_746f_7279);
         let gathers_slots = random.bool();
-        let shape = Spec {
-            cores: (0..HOST_COUNT).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect(),
-            gathers_slots,
-            is_supervised: true,
-            lanes: 1 + u16::from(random.u8(..6) == 0),
-            ..Spec::small(
-                HOST_COUNT,
-                if gathers_slots { random.u32(3..=6) } else { random.u32(1..=3) },
-            )
-        };
+        let cores = (0..HOST_COUNT).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect();
+        let lanes = 1 + u16::from(random.u8(..6) == 0);
+        let groups = if gathers_slots { random.u32(3..=6) } else { random.u32(1..=3) };
+        let small = Spec::small(HOST_COUNT, groups);
+        let shape = Spec { cores, gathers_slots, is_supervised: true, lanes, ..small };
         let mut world = World::new(seed, shape);
         world.env.gateways = Some(GatewayConfig { forwards: true, timeout: Micros::from_secs(2) });
         world.nodes.values_mut().for_each(|node| node.membership = Membership::Newcomer);
         if observer.trace {
             world.begin_trace();
         }
-        let (clusters, node_by_host, retired_nodes, disk_copies, clients, events) =
-            Default::default();
         Self {
             world,
             observer,
             random,
-            clusters,
-            node_by_host,
-            retired_nodes,
-            disk_copies,
-            clients,
+            clusters: Vec::new(),
+            node_by_host: VecMap::new(),
+            retired_nodes: Vec::new(),
+            disk_copies: Vec::new(),
+            clients: Clients::default(),
             pending_crash: None,
             next_report_at: Time(0),
             last_request_id: 0,
-            events,
+            events: Vec::new(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! A simulated operator who changes the shard map during a run: adds and removes groups and nodes, and moves slots.
 //!
 //! ```text
-//!   fault ──▶ intent ──asked of any node, again and again──▶ answered: done, or refused for good
+//!   fault ──▶ task ────asked of any node, again and again──▶ answered: done, or refused for good
 //!                ▲                                                │
 //!                └── a drained node is undrained or removed, a group that left is forgotten ──┘
 //! ```
@@ -86,7 +86,7 @@ impl MapAdmin {
     }
 
     fn has_pending(&self, wanted: impl Fn(&PlacementOperation) -> bool) -> bool {
-        self.tasks.values().any(|intent| match &intent.action {
+        self.tasks.values().any(|task| match &task.action {
             AdminAction::SendRequest(_, operation) => wanted(operation),
             AdminAction::StartNode(_) => false,
         })
@@ -115,9 +115,9 @@ impl World {
     }
 
     pub(super) fn describe_admin_tasks(&self) -> Vec<String> {
-        let intents = self.map_admin.tasks.values();
-        intents
-            .map(|intent| format!("wanted: {:?}, asked {} times", intent.action, intent.attempts))
+        let tasks = self.map_admin.tasks.values();
+        tasks
+            .map(|task| format!("wanted: {:?}, asked {} times", task.action, task.attempts))
             .collect()
     }
 
@@ -147,11 +147,8 @@ impl World {
             let now = node.time(&self.env);
             let Some(process) = &mut node.process else { continue };
             let request = Box::new(report_of(process, now));
-            process.push(
-                &mut self.env,
-                CoreId(0),
-                InboxItem::Input(Input::AskMaster { ticket: REPORT_REQUEST_ID, request }),
-            );
+            let input = Input::AskMaster { ticket: REPORT_REQUEST_ID, request };
+            process.push(&mut self.env, CoreId(0), InboxItem::Input(input));
         }
         views
     }
@@ -165,8 +162,8 @@ impl World {
     /// Makes all pending map changes due at once. Called when the faults stop.
     pub(super) fn finish_map_changes(&mut self) {
         let now = self.env.now;
-        for intent in self.map_admin.tasks.values_mut() {
-            intent.not_before = now;
+        for task in self.map_admin.tasks.values_mut() {
+            task.not_before = now;
         }
         // An unanswered request may have succeeded, so query the map until all groups follow it.
         let query = PlacementOperation::Query { epoch: None };
@@ -178,11 +175,11 @@ impl World {
     pub(super) fn poll_map_admin(&mut self) {
         self.take_placement_answers();
         let now = self.env.now;
-        let due = self.map_admin.tasks.iter().filter(|(_, intent)| intent.not_before <= now);
+        let due = self.map_admin.tasks.iter().filter(|(_, task)| task.not_before <= now);
         let due: Vec<(u64, AdminAction)> =
             due.map(|(&number, it)| (number, it.action.clone())).collect();
-        for (number, wish) in due {
-            match wish {
+        for (number, action) in due {
+            match action {
                 AdminAction::SendRequest(_, operation) => self.ask_shard_master(number, operation),
                 AdminAction::StartNode(id) => self.start_added_node(number, id),
             }
@@ -196,9 +193,8 @@ impl World {
     }
 
     fn schedule_map_admin(&mut self) {
-        if !self.map_admin.tasks.is_empty()
-            && !std::mem::replace(&mut self.map_admin.is_polling, true)
-        {
+        let MapAdmin { tasks, is_polling, .. } = &mut self.map_admin;
+        if !tasks.is_empty() && !std::mem::replace(is_polling, true) {
             self.env.schedule_in(RETRY_INTERVAL, Event::PollMapAdmin);
         }
     }
@@ -233,12 +229,12 @@ impl World {
 
     fn take_placement_answer(&mut self, number: u64, answer: PlacementAnswer) {
         // The task may already be finished, because a retried request can be answered twice.
-        let Some(intent) = self.map_admin.tasks.remove(&number) else { return };
-        let AdminAction::SendRequest(fault, operation) = &intent.action else { return };
+        let Some(task) = self.map_admin.tasks.remove(&number) else { return };
+        let AdminAction::SendRequest(fault, operation) = &task.action else { return };
         match answer {
             Ok(view) if operation.is_query() && !view.has_converged() => {
                 self.env.trace.log(self.env.now, || format!("not everybody follows: {view:?}"));
-                self.map_admin.tasks.insert(number, intent);
+                self.map_admin.tasks.insert(number, task);
             }
             Ok(view) => {
                 self.map_admin.epoch = self.map_admin.epoch.max(view.epoch);
@@ -257,7 +253,7 @@ impl World {
                     | GroupError::UnderWay
                     | GroupError::NodeDown
                     | GroupError::NoRoom => {
-                        self.map_admin.tasks.insert(number, intent);
+                        self.map_admin.tasks.insert(number, task);
                     }
                     // An earlier attempt made the change, but its response was lost.
                     GroupError::NoChange => self.schedule_follow_up(operation),
@@ -279,7 +275,7 @@ impl World {
         let random = &mut self.map_admin.random;
         let later = if self.fault_mix.is_active { period(random, STEP_DELAY) } else { Micros(0) };
         let from = self.env.now + later;
-        let wish = match operation {
+        let action = match operation {
             PlacementOperation::AddNode { node, .. } => AdminAction::StartNode(*node),
             PlacementOperation::Drain { node } if random.bool() => {
                 let operation = PlacementOperation::Undrain { node: *node };
@@ -296,14 +292,13 @@ impl World {
             PlacementOperation::RemoveNode { node } => return self.retire_node(*node),
             _ => return,
         };
-        self.map_admin.add_task(wish, from);
+        self.map_admin.add_task(action, from);
     }
 
     /// Switches off the machine of a removed node.
     fn retire_node(&mut self, id: NodeId) {
         self.env.trace.log(self.env.now, || format!("{id} belongs to the cluster no longer"));
-        let Self { nodes, env, .. } = self;
-        nodes.get_mut(&id).expect("a node of the cluster").retire(env);
+        self.nodes.get_mut(&id).expect("a node of the cluster").retire(&mut self.env);
     }
 
     /// Starts an added node with the first map that lists it.
@@ -372,11 +367,8 @@ impl World {
             }
             4 if self.shape.gathers_slots => return Some(PlacementOperation::Spread {}),
             0 => {
-                let owned: Vec<u16> = map
-                    .owned_slots(map.groups[random.usize(0..map.groups.len())].id)
-                    .iter()
-                    .map(Slot::number)
-                    .collect();
+                let group = map.groups[random.usize(0..map.groups.len())].id;
+                let owned: Vec<u16> = map.owned_slots(group).iter().map(Slot::number).collect();
                 let half = owned.len().div_ceil(2);
                 owned.into_iter().take(half).map(|slot| (slot, slot)).collect()
             }
@@ -416,13 +408,12 @@ impl World {
         let mut node = Node::new(id, smp, ShardMap::clone(&self.env.map), clock, &mut seed);
         node.membership = Membership::Newcomer;
         self.nodes.insert(id, node);
-        let NodeInfo { client_address, peer_address, .. } = node_info(id);
-        PlacementOperation::AddNode {
-            node: id,
-            client_address,
-            peer_address,
-            zone: None,
-            memory: None,
-        }
+        join_operation(node_info(id))
     }
+}
+
+/// Returns the operation that adds a node whose zone and memory are unknown.
+pub(super) fn join_operation(info: NodeInfo) -> PlacementOperation {
+    let NodeInfo { id: node, client_address, peer_address } = info;
+    PlacementOperation::AddNode { node, client_address, peer_address, zone: None, memory: None }
 }

@@ -1,8 +1,8 @@
 //! The network: connections between hosts, each a pair of streams that keep their order.
 //!
 //! ```text
-//!   caller ──▶ lane: [packet due 1.2 ms][packet due 1.3 ms] ──▶ callee
-//!          ◀── lane: [packet due 1.1 ms]                    ◀──
+//!   caller ──▶ stream: [packet due 1.2 ms][packet due 1.3 ms] ──▶ callee
+//!          ◀── stream: [packet due 1.1 ms]                    ◀──
 //! ```
 //!
 //! - A packet arrives when it is due, never before one sent earlier. A lost packet is retransmitted, which delays it
@@ -77,7 +77,7 @@ pub(super) struct PacketFaults {
     pub(super) stalled: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Connection {
     hosts: [NodeId; 2],
     /// Whether each end has closed the connection.
@@ -125,11 +125,7 @@ impl Network {
     pub(super) fn open(&mut self, now: Time, from: NodeId, to: NodeId, port: Port) -> WireId {
         self.connections_opened += 1;
         let wire = WireId(self.connections_opened);
-        let streams = [Stream::default(), Stream::default()];
-        self.connections.insert(
-            wire,
-            Connection { hosts: [from, to], closed: [false; 2], lost_power: [false; 2], streams },
-        );
+        self.connections.insert(wire, Connection { hosts: [from, to], ..Connection::default() });
         self.send(now, wire, Side::Caller, Packet::Connect(port));
         wire
     }
@@ -169,11 +165,11 @@ impl Network {
                 passed = passed.max(link[direction].enqueue(now, packet.bytes().len()));
             }
         }
-        let lane = &mut connection.streams[to.index()];
-        lane.last_arrival_at = lane.last_arrival_at.max(passed + delay);
-        lane.packets.push_back((lane.last_arrival_at, packet));
-        if !lane.is_blocked {
-            self.arrivals.push(lane.last_arrival_at, (wire, to));
+        let stream = &mut connection.streams[to.index()];
+        stream.last_arrival_at = stream.last_arrival_at.max(passed + delay);
+        stream.packets.push_back((stream.last_arrival_at, packet));
+        if !stream.is_blocked {
+            self.arrivals.push(stream.last_arrival_at, (wire, to));
         }
     }
 
@@ -262,45 +258,45 @@ impl Network {
     /// Delays all further packets to one end until at least `until`.
     pub(super) fn delay_until(&mut self, wire: WireId, to: Side, until: Time) {
         if let Some(connection) = self.connections.get_mut(&wire) {
-            let lane = &mut connection.streams[to.index()];
-            lane.last_arrival_at = lane.last_arrival_at.max(until);
+            let stream = &mut connection.streams[to.index()];
+            stream.last_arrival_at = stream.last_arrival_at.max(until);
             self.packet_faults.stalled += 1;
         }
     }
 
-    pub(super) fn cut_route(&mut self, way: Route) {
-        *self.blocked_routes.entry(way).or_default() += 1;
+    pub(super) fn cut_route(&mut self, route: Route) {
+        *self.blocked_routes.entry(route).or_default() += 1;
     }
 
     /// Undoes one `cut_route`. Blocked packets are retransmitted shortly.
-    pub(super) fn restore_route(&mut self, now: Time, way: Route) {
-        let Some(count) = self.blocked_routes.get_mut(&way) else { return };
+    pub(super) fn restore_route(&mut self, now: Time, route: Route) {
+        let Some(count) = self.blocked_routes.get_mut(&route) else { return };
         *count -= 1;
         if *count > 0 {
             return;
         }
-        self.blocked_routes.remove(&way);
+        self.blocked_routes.remove(&route);
         for (&wire, connection) in &mut self.connections {
             for to in [Side::Caller, Side::Callee] {
                 let is_meant =
-                    (connection.hosts[to.other().index()], connection.hosts[to.index()]) == way;
-                let lane = &mut connection.streams[to.index()];
-                if !is_meant || !std::mem::take(&mut lane.is_blocked) {
+                    (connection.hosts[to.other().index()], connection.hosts[to.index()]) == route;
+                let stream = &mut connection.streams[to.index()];
+                if !is_meant || !std::mem::take(&mut stream.is_blocked) {
                     continue;
                 }
                 let resumed = now + self.conditions.resend_delay(&mut self.random);
-                for (due, _) in &mut lane.packets {
+                for (due, _) in &mut stream.packets {
                     *due = resumed.max(*due);
                     self.arrivals.push(*due, (wire, to));
                 }
-                lane.last_arrival_at = resumed.max(lane.last_arrival_at);
+                stream.last_arrival_at = resumed.max(stream.last_arrival_at);
             }
         }
     }
 
     pub(super) fn restore_all_routes(&mut self, now: Time) {
-        for (way, count) in self.blocked_routes.clone() {
-            (0..count).for_each(|_| self.restore_route(now, way));
+        for (route, count) in self.blocked_routes.clone() {
+            (0..count).for_each(|_| self.restore_route(now, route));
         }
     }
 
@@ -323,16 +319,16 @@ impl Network {
     fn try_deliver(&mut self, now: Time, wire: WireId, side: Side) -> Option<Delivery> {
         let connection = self.connections.get_mut(&wire)?;
         let (host, from) = (connection.hosts[side.index()], connection.hosts[side.other().index()]);
-        let lane = &mut connection.streams[side.index()];
-        if lane.is_blocked || lane.packets.front().is_none_or(|(due, _)| *due > now) {
+        let stream = &mut connection.streams[side.index()];
+        if stream.is_blocked || stream.packets.front().is_none_or(|(due, _)| *due > now) {
             return None;
         }
         if self.blocked_routes.contains_key(&(from, host)) {
-            lane.is_blocked = true;
+            stream.is_blocked = true;
             self.packet_faults.stalled += 1;
             return None;
         }
-        let (_, packet) = lane.packets.pop_front()?;
+        let (_, packet) = stream.packets.pop_front()?;
         if connection.closed[side.index()] {
             return None;
         }
@@ -389,10 +385,8 @@ mod tests {
         network.conditions.lost_percent = 30;
         for _ in 0..20 {
             send_ten_packets(&mut network, 0);
-            assert_eq!(
-                received(&mut network, 10_000_000, Side::Callee),
-                (0..10).collect::<Vec<_>>()
-            );
+            let arrived = received(&mut network, 10_000_000, Side::Callee);
+            assert_eq!(arrived, (0..10).collect::<Vec<_>>());
         }
         assert!(network.packet_faults.resent > 20, "{:?}", network.packet_faults);
     }

@@ -270,11 +270,11 @@ impl Node {
         node: NodeId,
         incarnation: Incarnation,
     ) -> bool {
-        let Some((process, mut reach)) = self.active_process(out) else { return false };
+        let Some((process, mut io)) = self.active_process(out) else { return false };
         let peering = &mut process.core(CoreId(0)).peering;
-        let stored = peering.replace_incarnation(reach.clocks(), node, incarnation, reach.disk);
-        process.pump_peering(CoreId(0), &mut reach);
-        process.wake(reach.env, CoreId(0));
+        let stored = peering.replace_incarnation(io.clocks(), node, incarnation, io.disk);
+        process.pump_peering(CoreId(0), &mut io);
+        process.wake(io.env, CoreId(0));
         stored.is_ok()
     }
 
@@ -308,19 +308,13 @@ impl Node {
     }
 
     fn unmounted_disk(&self, files: DiskContents) -> UnmountedDisk {
-        UnmountedDisk {
-            files,
-            identity: self.identity,
-            first_map: self.first_map.clone(),
-            has_joined: self.has_joined,
-        }
+        let Self { identity, has_joined, .. } = *self;
+        UnmountedDisk { files, identity, first_map: self.first_map.clone(), has_joined }
     }
 
     /// Reattaches a data directory, and discards the current one.
-    pub(super) fn remount(
-        &mut self,
-        UnmountedDisk { files, identity, first_map, has_joined }: UnmountedDisk,
-    ) {
+    pub(super) fn remount(&mut self, disk: UnmountedDisk) {
+        let UnmountedDisk { files, identity, first_map, has_joined } = disk;
         self.disk.mount(files);
         (self.identity, self.first_map, self.has_joined) = (identity, first_map, has_joined);
     }
@@ -331,9 +325,9 @@ impl Node {
         self.membership = Membership::Retired;
     }
 
-    /// Returns the running process if its ID is `life`.
-    fn process_with_id(&mut self, life: Pid) -> Option<&mut Process> {
-        self.process.as_mut().filter(|process| process.id == life)
+    /// Returns the running process if its ID is `pid`.
+    fn process_with_id(&mut self, pid: Pid) -> Option<&mut Process> {
+        self.process.as_mut().filter(|process| process.id == pid)
     }
 
     /// Kills the node's process, and returns whether one was running.
@@ -385,15 +379,15 @@ impl Node {
     pub(super) fn run_core(
         &mut self,
         out: &mut Environment,
-        life: Pid,
+        pid: Pid,
         core: CoreId,
     ) -> TurnOutcome {
         // Ignore a turn scheduled for an earlier process, since the current one may not even have this core.
-        let Some(process) = self.process_with_id(life) else { return TurnOutcome::Idle };
+        let Some(process) = self.process_with_id(pid) else { return TurnOutcome::Idle };
         process.core(core).is_turn_scheduled = false;
-        let Some((process, mut reach)) = self.active_process(out) else { return TurnOutcome::Idle };
-        let disk_due = reach.disk.deadline();
-        let turned = process.run_turn(core, &mut reach);
+        let Some((process, mut io)) = self.active_process(out) else { return TurnOutcome::Idle };
+        let disk_due = io.disk.deadline();
+        let turned = process.run_turn(core, &mut io);
         if turned != TurnOutcome::Idle || self.disk.deadline() != disk_due {
             schedule_disk(self.id, &self.disk, out);
         }
@@ -403,21 +397,21 @@ impl Node {
     pub(super) fn deliver_to_core(
         &mut self,
         out: &mut Environment,
-        life: Pid,
+        pid: Pid,
         core: CoreId,
-        letter: InboxItem,
+        item: InboxItem,
     ) {
-        if let Some(process) = self.process_with_id(life) {
-            process.push(out, core, letter);
+        if let Some(process) = self.process_with_id(pid) {
+            process.push(out, core, item);
         }
     }
 
     /// Runs the process's periodic timer, and schedules the next tick.
     pub(super) fn tick(&mut self, out: &mut Environment, process_id: Pid) {
         let attentive = self.active_process(out).filter(|(process, _)| process.id == process_id);
-        let Some((process, mut reach)) = attentive else { return };
-        let disk_due = reach.disk.deadline();
-        let next = process.tick(&mut reach);
+        let Some((process, mut io)) = attentive else { return };
+        let disk_due = io.disk.deadline();
+        let next = process.tick(&mut io);
         if self.disk.deadline() != disk_due {
             schedule_disk(self.id, &self.disk, out);
         }

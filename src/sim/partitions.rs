@@ -124,10 +124,8 @@ impl World {
     }
 
     fn one_way_links(&mut self, id: NodeId) -> Vec<Route> {
-        let (there, with) = {
-            let random = self.fault_mix.rng_for(Fault::OneWayCut);
-            (random.bool(), random.u64(..))
-        };
+        let random = self.fault_mix.rng_for(Fault::OneWayCut);
+        let (there, with) = (random.bool(), random.u64(..));
         let others = self.hosts().filter(|&other| other != id);
         let meant = others.filter(|&other| is_in_mask(with, other));
         meant.map(|other| if there { (id, other) } else { (other, id) }).collect()
@@ -138,11 +136,7 @@ impl World {
     }
 
     fn all_links(&self) -> impl Iterator<Item = Route> {
-        let hosts: Vec<NodeId> = self.hosts().collect();
-        let from = hosts.clone();
-        from.into_iter().flat_map(move |from| {
-            let others = hosts.clone().into_iter().filter(move |&to| to != from);
-            others.map(move |to| (from, to))
-        })
+        let pairs = self.hosts().flat_map(|from| self.hosts().map(move |to| (from, to)));
+        pairs.filter(|(from, to)| from != to)
     }
 }

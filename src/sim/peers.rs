@@ -13,10 +13,10 @@ use super::turn::IoContext;
 
 impl Process {
     /// Performs the I/O that the core's `Peering` requests. Must be called after every change to the `Peering`.
-    pub(super) fn pump_peering(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
-        let (me, now) = (self.node, reach.now);
+    pub(super) fn pump_peering(&mut self, core: CoreId, io: &mut IoContext<'_>) {
+        let (me, now) = (self.node, io.now);
         while let Some(output) = self.core(core).peering.poll() {
-            let out = &mut *reach.env;
+            let out = &mut *io.env;
             match output {
                 Output::Dial(dial, address) => {
                     let wire = self.dial(out, core, &address, Role::Peering);
@@ -51,12 +51,12 @@ impl Process {
         }
     }
 
-    pub(super) fn send_to_peer(&mut self, core: CoreId, reach: &mut IoContext<'_>, send: PeerSend) {
+    pub(super) fn send_to_peer(&mut self, core: CoreId, io: &mut IoContext<'_>, send: PeerSend) {
         self.sent_traffic.batches.add(&send.bytes);
-        if let Some((wire, bytes)) = self.core(core).peering.route(reach.now, send.to, send.bytes) {
-            self.send(reach.env, wire, Packet::Batch(bytes));
+        if let Some((wire, bytes)) = self.core(core).peering.route(io.now, send.to, send.bytes) {
+            self.send(io.env, wire, Packet::Batch(bytes));
         }
-        self.pump_peering(core, reach);
+        self.pump_peering(core, io);
     }
 }
 

@@ -63,16 +63,16 @@ impl Plan {
         let mut random = fastrand::Rng::with_seed(seed ^ 0x70_6c61_6e00);
         let mut shape = random_shape(&mut random);
         shape.lanes = random_lane_count(seed);
-        let mut habits = Workload::random(&mut random, &shape.map());
-        shape.segment_bytes = random_segment_bytes(&mut random, &habits);
+        let mut workload = Workload::random(&mut random, &shape.map());
+        shape.segment_bytes = random_segment_bytes(&mut random, &workload);
         let fault_time = Micros::from_secs(random.u64(15..60));
-        habits.pause_us = fault_time.0 * habits.clients as u64 / random.u64(COMMANDS_PER_RUN);
+        workload.pause_us = fault_time.0 * workload.clients as u64 / random.u64(COMMANDS_PER_RUN);
         let client_lifetime = Micros::from_secs(random.u64(5..60));
         let options = client_options(&mut random, shape.election_timeout);
         let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * fault_time.0)));
-        let (redis_load, gateway_config) = random_redis_setup(&mut random, &habits, fault_time);
+        let (redis_load, gateway_config) = random_redis_setup(&mut random, &workload, fault_time);
         shape.limits = random_limits(seed, gateway_config.is_some());
-        if upgrade_after.is_none() && habits.value_bytes_max < 1_000 {
+        if upgrade_after.is_none() && workload.value_bytes_max < 1_000 {
             maybe_shrink_memory(&mut shape, &mut random);
         }
         shape.gathers_slots =
@@ -85,7 +85,7 @@ impl Plan {
         }
         Self {
             shape,
-            workload: habits,
+            workload,
             redis_load,
             gateway_config,
             client_options: options,
@@ -241,16 +241,14 @@ fn maybe_shrink_memory(shape: &mut Spec, random: &mut fastrand::Rng) {
 /// Picks the Redis workload and gateway settings. Half of the runs have Redis clients.
 fn random_redis_setup(
     random: &mut fastrand::Rng,
-    habits: &Workload,
-    stormy: Micros,
+    workload: &Workload,
+    fault_time: Micros,
 ) -> (Workload, Option<GatewayConfig>) {
     let clients = if random.bool() { random.usize(2..=4) } else { 0 };
     let gateways =
         GatewayConfig { forwards: random.bool(), timeout: Micros::from_secs(random.u64(1..=4)) };
-    (
-        habits.for_redis(clients, stormy.0 * clients as u64 / PIPELINE_PAUSES_PER_RUN),
-        (clients > 0).then_some(gateways),
-    )
+    let pause_us = fault_time.0 * clients as u64 / PIPELINE_PAUSES_PER_RUN;
+    (workload.for_redis(clients, pause_us), (clients > 0).then_some(gateways))
 }
 
 /// Picks the number of lanes. One run in three has multi-leader groups.
@@ -260,8 +258,8 @@ fn random_lane_count(seed: u64) -> u16 {
 
 /// Picks the log segment size. Reactors batch at most half a segment into an entry, so only the clients' largest single
 /// frame has to fit.
-fn random_segment_bytes(random: &mut fastrand::Rng, habits: &Workload) -> u64 {
-    let least = if habits.value_bytes_max > 1_000 { 2 << 20 } else { 256 << 10 };
+fn random_segment_bytes(random: &mut fastrand::Rng, workload: &Workload) -> u64 {
+    let least = if workload.value_bytes_max > 1_000 { 2 << 20 } else { 256 << 10 };
     least << random.u32(0..3)
 }
 
@@ -331,16 +329,8 @@ mod tests {
         assert_eq!(plans.len(), 50);
         assert!((0..50).all(|seed| plans.contains(&Plan::from_seed(seed).to_string())));
         let some = |word: &str| plans.iter().filter(|plan| plan.contains(word)).count();
-        for word in [
-            "3 nodes",
-            "5 nodes",
-            "no leases",
-            "harsh",
-            "1+1+1",
-            "3 lanes",
-            "forwarded",
-            "redirected",
-        ] {
+        let clusters = ["3 nodes", "5 nodes", "no leases", "harsh", "1+1+1", "3 lanes"];
+        for word in clusters.into_iter().chain(["forwarded", "redirected"]) {
             assert!((1..50).contains(&some(word)), "{word}: {}", some(word));
         }
     }

@@ -91,10 +91,10 @@ impl Probe {
         random: fastrand::Rng,
     ) -> Self {
         let (key, step, now) = (Vec::new(), Step::CreateKey, world.now());
-        let mut witness =
+        let mut probe =
             Self { guarantee, workload_keys, key, step, due_at: Some(now), sent_at: now, random };
-        witness.step = witness.start_check(world);
-        witness
+        probe.step = probe.start_check(world);
+        probe
     }
 
     pub(super) const fn deadline(&self) -> Option<Time> {
@@ -175,9 +175,8 @@ impl Probe {
             ) => {
                 let moving = Micros(self.slot_downtime(world).0 - prior_downtime.0);
                 if self.sent_at > last + moving + TTL_TOLERANCE {
-                    return Err(
-                        self.violation("a key is read after its time", self.sent_at.since(last))
-                    );
+                    let overdue = self.sent_at.since(last);
+                    return Err(self.violation("a key is read after its time", overdue));
                 }
                 // Read more often near the expiry time, where errors show.
                 next_at =

@@ -115,17 +115,17 @@ impl Process {
     }
 
     /// Adds an item to a core's inbox, and wakes the core.
-    pub(super) fn push(&mut self, out: &mut Environment, core: CoreId, letter: InboxItem) {
-        self.core(core).inbox.push(letter);
+    pub(super) fn push(&mut self, out: &mut Environment, core: CoreId, item: InboxItem) {
+        self.core(core).inbox.push(item);
         self.wake(out, core);
     }
 
     /// Sends an item to every core: directly to core 0, and with the inter-core delay to the others.
-    pub(super) fn broadcast(&mut self, out: &mut Environment, letter: impl Fn() -> InboxItem) {
+    pub(super) fn broadcast(&mut self, out: &mut Environment, item: impl Fn() -> InboxItem) {
         for core in (1..self.core_count()).map(CoreId) {
-            out.post(self.address(core), letter());
+            out.post(self.address(core), item());
         }
-        self.push(out, CoreId(0), letter());
+        self.push(out, CoreId(0), item());
     }
 
     /// Schedules an event-loop turn of `core`, unless one is already scheduled.
@@ -139,19 +139,19 @@ impl Process {
     }
 
     /// Runs the timers of all cores. Returns the time of the next tick, by the node's clock.
-    pub(super) fn tick(&mut self, reach: &mut IoContext<'_>) -> Time {
-        let now = reach.now;
+    pub(super) fn tick(&mut self, io: &mut IoContext<'_>) -> Time {
+        let now = io.now;
         for core in (0..self.core_count()).map(CoreId) {
             // Handle the tick inline, because most ticks change nothing and do not justify an event-loop turn.
-            let is_busy = self.core(core).busy_until > reach.env.now;
+            let is_busy = self.core(core).busy_until > io.env.now;
             if !is_busy {
-                self.on_tick(core, reach);
-                self.pump_gateway(core, reach);
+                self.on_tick(core, io);
+                self.pump_gateway(core, io);
             }
             let own = self.core(core);
             own.tick_is_due = is_busy;
             if is_busy || own.has_input || own.reactor.deadline() <= now {
-                self.wake(reach.env, core);
+                self.wake(io.env, core);
             }
         }
         let busy = std::mem::take(&mut self.worked_since_tick);

@@ -82,8 +82,7 @@ impl World {
         let others: Vec<NodeId> =
             self.nodes.keys().copied().filter(|&other| other != node).collect();
         let Some(by) = self.repairs.random.choice(others) else { return false };
-        let Self { nodes, env, .. } = self;
-        nodes.get_mut(&by).is_some_and(|by| by.readmit_peer(env, node, incarnation))
+        self.nodes.get_mut(&by).is_some_and(|by| by.readmit_peer(&mut self.env, node, incarnation))
     }
 
     /// Records the groups' responses to replacement requests.

@@ -15,24 +15,18 @@ pub(crate) fn node_report(process: &Process, map: &ShardMap, now: Time) -> NodeS
     let replicas = process.cores().flat_map(|core| core.reactor.replicas());
     let usage = replicas.filter(|it| it.leads && it.group.lane() == 0).map(|replica| {
         let members = map.group(replica.group).into_iter().flat_map(|it| &it.members);
+        let reached = members.copied().filter(|it| peers.get(it).is_none_or(|peer| peer.up));
         GroupUsage {
             group: replica.group,
             epoch: if replica.arriving + replica.leaving == 0 { replica.epoch } else { 0 },
-            reached: members
-                .copied()
-                .filter(|it| peers.get(it).is_none_or(|peer| peer.up))
-                .collect(),
+            reached: reached.collect(),
             parts: range_usages(replica.group, &ranges),
         }
     });
     let down = peers.iter().filter(|(_, peer)| !peer.up);
     let down = down.map(|(&node, peer)| (node, now.since(peer.lost_at).0 / 1_000_000));
-    NodeState {
-        memory: u64::MAX,
-        down: down.collect(),
-        groups: usage.collect(),
-        ..NodeState::default()
-    }
+    let (down, groups) = (down.collect(), usage.collect());
+    NodeState { memory: u64::MAX, down, groups, ..NodeState::default() }
 }
 
 fn range_usages(group: GroupId, ranges: &[SlotRange]) -> Vec<RangeUsage> {

@@ -10,7 +10,7 @@
 //! Cross-group transactions, if any, continue for a while on the settled cluster, with injected commit delays.
 //!
 //! Safety is checked throughout: by the server's assertions, by the world after each turn, by clients with every
-//! outcome, and by the history in the end. A `FaultKind` run also requires service during its fault. Afterwards: within ten
+//! outcome, and by the history in the end. A lasting-fault run also requires service during its fault. Afterwards: within ten
 //! election timeouts each group takes a write, every command gets an outcome, and in the end all replicas hold the
 //! same, and every slot is where the newest shard map has it.
 
@@ -160,6 +160,7 @@ impl<'a, 'b> Run<'a, 'b> {
         if observer.trace {
             world.begin_trace();
         }
+        let tester_random = fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73);
         Self {
             plan,
             limits,
@@ -176,10 +177,7 @@ impl<'a, 'b> Run<'a, 'b> {
             load_reporter: LoadReporter::default(),
             state_reporter: StateReporter::default(),
             bank_pause_us: None,
-            tester: LimitTester::new(
-                LIMIT_TEST_CLIENT,
-                fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73),
-            ),
+            tester: LimitTester::new(LIMIT_TEST_CLIENT, tester_random),
             observations: Results::default(),
             next_client: LIMIT_TEST_CLIENT + 1,
             is_load_on: false,
@@ -256,8 +254,8 @@ impl<'a, 'b> Run<'a, 'b> {
                 if let Some(happened) = happened {
                     self.handle_event(&happened)?;
                 }
-                if let Some(besieger) = &mut self.lasting_fault {
-                    besieger.poll(&mut self.world);
+                if let Some(injector) = &mut self.lasting_fault {
+                    injector.poll(&mut self.world);
                 }
             }
             if self.lasting_fault.is_some() {
@@ -345,15 +343,11 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Fails if a command has no outcome long after its deadline, which no server fault excuses.
     fn check_overdue(&self, now: Time) -> Result<(), Failure> {
-        let patience = self.command_time_max();
-        let oldest = self.clients.values().filter_map(|client| client.pending_commands().next());
-        match oldest.into_iter().find(|begun| begun.invoked + patience < now) {
-            None => Ok(()),
-            Some(begun) => {
-                let detail = format!("{begun:?}");
-                Err(self.failure("a command has no outcome long after its deadline", detail))
-            }
-        }
+        let timeout = self.command_time_max();
+        let mut oldest =
+            self.clients.values().filter_map(|client| client.pending_commands().next());
+        let Some(begun) = oldest.find(|begun| begun.invoked + timeout < now) else { return Ok(()) };
+        Err(self.failure("a command has no outcome long after its deadline", format!("{begun:?}")))
     }
 
     /// Returns the longest that a command may take. One that is resent to another group or in another session may wait
@@ -417,6 +411,7 @@ impl<'a, 'b> Run<'a, 'b> {
                 Outcome::Unknown { .. } => commands.unknown += 1,
             }
         }
+        let events = self.observations.event_counts.iter();
         Report {
             seed,
             shape: self.plan.to_string(),
@@ -426,12 +421,7 @@ impl<'a, 'b> Run<'a, 'b> {
             map_changes: self.world.map_changes(),
             slots_moved: self.world.slots_moved(),
             commands,
-            redis: self
-                .observations
-                .event_counts
-                .iter()
-                .map(|(&kind, &count)| (kind.to_owned(), count))
-                .collect(),
+            redis: events.map(|(&kind, &count)| (kind.to_owned(), count)).collect(),
             trace_hash: self.world.trace_hash(),
             failure,
         }

@@ -90,48 +90,43 @@ impl Process {
     }
 
     /// Assigns a new or handed-over socket to `core`.
-    pub(super) fn adopt_socket(&mut self, core: CoreId, reach: &mut IoContext<'_>, wire: WireId) {
+    pub(super) fn adopt_socket(&mut self, core: CoreId, io: &mut IoContext<'_>, wire: WireId) {
         let socket = self.sockets.get_mut(&wire).expect("only its core closes a socket");
         socket.core = Some(core);
         let role = socket.role;
         let own = self.core(core);
         match role {
-            Role::Greeting => own.handshake_deadlines.begin(reach.now, wire),
+            Role::Greeting => own.handshake_deadlines.begin(io.now, wire),
             Role::Client => {
                 let reply = own.peering.client_reply(core, None);
-                self.send_bytes(reach.env, wire, &reply);
+                self.send_bytes(io.env, wire, &reply);
             }
             Role::Redis => {
-                own.transport().gateway.on_connect(
-                    socket_id(wire),
-                    (ADDRESS, ADDRESS),
-                    0,
-                    reach.now,
-                );
+                own.transport().gateway.on_connect(socket_id(wire), (ADDRESS, ADDRESS), 0, io.now);
             }
             Role::Forward(_) => unreachable!("it stays on the core that dialled"),
-            Role::Peering => own.peering.handle_accept(reach.now, wire),
-            Role::LinkIn(from) => own.peering.add_inbound_link(reach.now, wire, from),
+            Role::Peering => own.peering.handle_accept(io.now, wire),
+            Role::LinkIn(from) => own.peering.add_inbound_link(io.now, wire, from),
         }
-        self.pump_peering(core, reach);
-        self.read(core, reach, wire);
+        self.pump_peering(core, io);
+        self.read(core, io, wire);
     }
 
     /// Handles a socket's received bytes while `core` still owns the socket.
-    pub(super) fn read(&mut self, core: CoreId, reach: &mut IoContext<'_>, wire: WireId) {
+    pub(super) fn read(&mut self, core: CoreId, io: &mut IoContext<'_>, wire: WireId) {
         let Some(socket) = self.socket_of(core, wire) else { return };
         let mut input = std::mem::take(&mut socket.input);
         let mut taken = 0;
         while taken < input.len()
             && let Some(&mut Socket { role, .. }) = self.socket_of(core, wire)
         {
-            match self.handle_bytes(core, reach, wire, role, &input[taken..]) {
+            match self.handle_bytes(core, io, wire, role, &input[taken..]) {
                 Ok(0) => break,
                 Ok(count) => taken += count,
                 Err(ending) => {
                     let is_client = matches!(role, Role::Greeting | Role::Client);
                     assert!(is_client, "{} cannot read another node: {ending}", self.node);
-                    return self.close(core, reach, wire);
+                    return self.close(core, io, wire);
                 }
             }
         }
@@ -142,9 +137,9 @@ impl Process {
             return;
         }
         if socket.role == Role::Redis {
-            self.core(core).transport().gateway.input_ended(socket_id(wire), reach.now);
+            self.core(core).transport().gateway.input_ended(socket_id(wire), io.now);
         } else {
-            self.close(core, reach, wire);
+            self.close(core, io, wire);
         }
     }
 
@@ -152,7 +147,7 @@ impl Process {
     fn handle_bytes(
         &mut self,
         core: CoreId,
-        reach: &mut IoContext<'_>,
+        io: &mut IoContext<'_>,
         wire: WireId,
         role: Role,
         bytes: &[u8],
@@ -160,11 +155,11 @@ impl Process {
         let own = self.core(core);
         let body_max = match role {
             Role::Redis => {
-                own.transport().gateway.on_input(socket_id(wire), bytes, reach.now);
+                own.transport().gateway.on_input(socket_id(wire), bytes, io.now);
                 return Ok(bytes.len());
             }
             Role::Forward(connection) => {
-                own.transport().received(connection, bytes, reach.now);
+                own.transport().received(connection, bytes, io.now);
                 return Ok(bytes.len());
             }
             Role::Greeting => HANDSHAKE_BODY_MAX,
@@ -176,23 +171,23 @@ impl Process {
         let Scanned::Frame(frame) = scanned else { return Ok(0) };
         match role {
             Role::Redis | Role::Forward(_) => unreachable!("handled above"),
-            Role::Greeting => self.handle_handshake(core, reach, wire, &frame)?,
+            Role::Greeting => self.handle_handshake(core, io, wire, &frame)?,
             Role::Client => {
                 check_request(&frame)?;
                 own.step(
-                    reach.now,
+                    io.now,
                     Input::ClientFrame { connection: socket_id(wire), frame: frame.bytes },
                 );
             }
             Role::LinkIn(from) => {
                 check_batch(&frame)?;
-                own.step(reach.now, Input::PeerFrame { from, frame: frame.bytes });
+                own.step(io.now, Input::PeerFrame { from, frame: frame.bytes });
             }
             Role::Peering => {
-                let inbound = own.peering.on_frame(reach.clocks(), wire, &frame, reach.disk);
-                self.pump_peering(core, reach);
+                let inbound = own.peering.on_frame(io.clocks(), wire, &frame, io.disk);
+                self.pump_peering(core, io);
                 if let Some(InboundLink { from, core }) = inbound {
-                    self.hand_over_socket(reach.env, wire, core, Role::LinkIn(from));
+                    self.hand_over_socket(io.env, wire, core, Role::LinkIn(from));
                 }
             }
         }
@@ -202,7 +197,7 @@ impl Process {
     fn handle_handshake(
         &mut self,
         core: CoreId,
-        reach: &mut IoContext<'_>,
+        io: &mut IoContext<'_>,
         wire: WireId,
         frame: &Frame<'_>,
     ) -> Result<(), Ending> {
@@ -210,9 +205,9 @@ impl Process {
         let home = peering.greet_client(frame);
         if let Err(Ending::Refused(refusal)) = &home {
             let reply = peering.client_reply(core, Some(refusal.clone()));
-            self.send_bytes(reach.env, wire, &reply);
+            self.send_bytes(io.env, wire, &reply);
         }
-        self.hand_over_socket(reach.env, wire, home?, Role::Client);
+        self.hand_over_socket(io.env, wire, home?, Role::Client);
         Ok(())
     }
 
@@ -223,28 +218,26 @@ impl Process {
     }
 
     /// Closes the clients that did not finish their handshake in time.
-    pub(super) fn expire_handshakes(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
-        while let Some(wire) = self.core(core).handshake_deadlines.pop_due(reach.now) {
+    pub(super) fn expire_handshakes(&mut self, core: CoreId, io: &mut IoContext<'_>) {
+        while let Some(wire) = self.core(core).handshake_deadlines.pop_due(io.now) {
             if self.socket_of(core, wire).is_some_and(|socket| socket.role == Role::Greeting) {
-                self.close(core, reach, wire);
+                self.close(core, io, wire);
             }
         }
     }
 
     /// Closes a socket, and notifies the component that uses it.
-    pub(super) fn close(&mut self, core: CoreId, reach: &mut IoContext<'_>, wire: WireId) {
-        let Some(role) = self.drop_socket(reach.env, wire) else { return };
+    pub(super) fn close(&mut self, core: CoreId, io: &mut IoContext<'_>, wire: WireId) {
+        let Some(role) = self.drop_socket(io.env, wire) else { return };
         let own = self.core(core);
         match role {
             Role::Greeting => {}
             Role::Redis => own.transport().gateway.on_close(socket_id(wire)),
-            Role::Forward(connection) => own.transport().link_closed(connection, reach.now),
-            Role::Client => {
-                own.step(reach.now, Input::ClientClosed { connection: socket_id(wire) })
-            }
+            Role::Forward(connection) => own.transport().link_closed(connection, io.now),
+            Role::Client => own.step(io.now, Input::ClientClosed { connection: socket_id(wire) }),
             Role::Peering | Role::LinkIn(_) => {
-                own.peering.handle_close(reach.now, wire);
-                self.pump_peering(core, reach);
+                own.peering.handle_close(io.now, wire);
+                self.pump_peering(core, io);
             }
         }
     }

@@ -70,59 +70,59 @@ pub(super) enum TurnOutcome {
 }
 
 impl Process {
-    pub(super) fn run_turn(&mut self, core: CoreId, reach: &mut IoContext<'_>) -> TurnOutcome {
+    pub(super) fn run_turn(&mut self, core: CoreId, io: &mut IoContext<'_>) -> TurnOutcome {
         if std::mem::take(&mut self.core(core).tick_is_due) {
-            self.on_tick(core, reach);
+            self.on_tick(core, io);
         }
-        for letter in std::mem::take(&mut self.core(core).inbox) {
-            self.handle_inbox_item(core, reach, letter);
+        for item in std::mem::take(&mut self.core(core).inbox) {
+            self.handle_inbox_item(core, io, item);
         }
-        self.pump_gateway(core, reach);
-        let turned = self.finish_turn(core, reach);
+        self.pump_gateway(core, io);
+        let turned = self.finish_turn(core, io);
         if turned != TurnOutcome::Crashed
             && let Some(transport) = &mut self.core(core).transport
         {
             transport.gateway.end_turn();
-            self.pump_gateway(core, reach);
+            self.pump_gateway(core, io);
         }
         let own = self.core(core);
         if own.has_input || own.reactor.deadline() == Time(0) {
-            self.wake(reach.env, core);
+            self.wake(io.env, core);
         }
         turned
     }
 
-    pub(super) fn on_tick(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
-        self.expire_handshakes(core, reach);
-        self.core(core).peering.tick(reach.now);
-        self.pump_peering(core, reach);
-        self.tick_gateway(core, reach);
-        let free_bytes = if reach.disk.is_full() { 0 } else { self.free_bytes };
+    pub(super) fn on_tick(&mut self, core: CoreId, io: &mut IoContext<'_>) {
+        self.expire_handshakes(core, io);
+        self.core(core).peering.tick(io.now);
+        self.pump_peering(core, io);
+        self.tick_gateway(core, io);
+        let free_bytes = if io.disk.is_full() { 0 } else { self.free_bytes };
         self.core(core).reactor.record_free_space(free_bytes);
-        reach.disk.mark_end(reach.env.now, core, self.core(core).reactor.durable_log_end());
+        io.disk.mark_end(io.env.now, core, self.core(core).reactor.durable_log_end());
     }
 
-    fn handle_inbox_item(&mut self, core: CoreId, reach: &mut IoContext<'_>, letter: InboxItem) {
-        let (own, now) = (self.core(core), reach.now);
-        match letter {
+    fn handle_inbox_item(&mut self, core: CoreId, io: &mut IoContext<'_>, item: InboxItem) {
+        let (own, now) = (self.core(core), io.now);
+        match item {
             InboxItem::Input(input) => own.step(now, input),
             InboxItem::Disk(done) => {
                 own.step(now, done.to_input().expect("who dies of it takes no turn"));
             }
             InboxItem::PeerUpdate(news) => {
                 own.peering.handle_event(now, news);
-                self.pump_peering(core, reach);
+                self.pump_peering(core, io);
             }
             InboxItem::Gateway(from, message) => {
-                own.transport().gateway.on_message(from.0, *message, now)
+                own.transport().gateway.on_message(from.0, *message, now);
             }
-            InboxItem::Socket(wire) => self.adopt_socket(core, reach, wire),
-            InboxItem::Readable(wire) => self.read(core, reach, wire),
+            InboxItem::Socket(wire) => self.adopt_socket(core, io, wire),
+            InboxItem::Readable(wire) => self.read(core, io, wire),
         }
     }
 
-    fn finish_turn(&mut self, core: CoreId, reach: &mut IoContext<'_>) -> TurnOutcome {
-        let (me, now) = (self.node, reach.now);
+    fn finish_turn(&mut self, core: CoreId, io: &mut IoContext<'_>) -> TurnOutcome {
+        let (me, now) = (self.node, io.now);
         let own = self.core(core);
         if own.reactor.deadline() <= now {
             own.step(now, Input::Tick);
@@ -136,19 +136,16 @@ impl Process {
         own.turn_count += 1;
         let spent =
             own.input_meter.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));
-        own.busy_until = reach.env.now + spent + Micros(reach.env.random.u64(1..=TURN_MICROS_MAX));
+        own.busy_until = io.env.now + spent + Micros(io.env.random.u64(1..=TURN_MICROS_MAX));
         if effects.log_unreadable.is_some() {
-            reach.env.schedule_in(RESTART_DELAY, Event::StartNode { node: me });
+            io.env.schedule_in(RESTART_DELAY, Event::StartNode { node: me });
             return TurnOutcome::Crashed;
         }
         // Adopt the new map first, because the other effects may address nodes that it adds.
         if let Some(map) = effects.map_adopted.take() {
-            reach
-                .env
-                .trace
-                .log(reach.env.now, || format!("{me} {core} goes by epoch {}", map.epoch));
+            io.env.trace.log(io.env.now, || format!("{me} {core} goes by epoch {}", map.epoch));
             // The map must already be stored: a node that restarted with an older map could undo its own actions.
-            if let Ok(kept) = reach.disk.stored_map() {
+            if let Ok(kept) = io.disk.stored_map() {
                 let kept = kept.map(|kept| kept.epoch);
                 assert!(
                     kept >= Some(map.epoch),
@@ -156,81 +153,79 @@ impl Process {
                     map.epoch
                 );
             }
-            reach.env.record_map(map.clone());
+            io.env.record_map(map.clone());
             own.peering.adopt_map(now, map);
-            self.pump_peering(core, reach);
+            self.pump_peering(core, io);
         }
         if let Some(strangers) = effects.unwatched_nodes.take() {
             self.core(core).peering.set_unwatched_nodes(now, &strangers);
-            self.pump_peering(core, reach);
+            self.pump_peering(core, io);
         }
         if let Some((_, freshness)) = effects.user_table.take() {
             self.core(core).set_users_freshness(freshness);
         }
         self.mark_busy();
-        for effect in order_effects(effects, &mut reach.env.random) {
+        for effect in order_effects(effects, &mut io.env.random) {
             if self.count_down_to_crash() {
                 return TurnOutcome::Crashed;
             }
-            self.perform_effect(core, reach, effect);
+            self.perform_effect(core, io, effect);
         }
         TurnOutcome::Done
     }
 
-    fn perform_effect(&mut self, core: CoreId, reach: &mut IoContext<'_>, effect: Effect) {
-        let true_now = reach.env.now;
+    fn perform_effect(&mut self, core: CoreId, io: &mut IoContext<'_>, effect: Effect) {
+        let true_now = io.env.now;
         match effect {
-            Effect::SendToPeer(send) => self.send_to_peer(core, reach, send),
-            Effect::ToCore(CoreSend { to, message }) => self.send_to_core(core, reach, to, message),
+            Effect::SendToPeer(send) => self.send_to_peer(core, io, send),
+            Effect::ToCore(CoreSend { to, message }) => self.send_to_core(core, io, to, message),
             Effect::Reply(Reply { connection, bytes }) => {
-                self.send_bytes(reach.env, wire_of(connection), &bytes);
+                self.send_bytes(io.env, wire_of(connection), &bytes);
             }
             Effect::LocalReplies(LocalReplies { connection, replies }) => {
-                self.core(core).transport().local_replies(connection, replies, reach.now);
+                self.core(core).transport().local_replies(connection, replies, io.now);
             }
             Effect::KeyChanges(changes) => {
-                self.core(core).transport().gateway.on_keys_changed(changes)
+                self.core(core).transport().gateway.on_keys_changed(changes);
             }
-            Effect::PubSub(message) => self.pass_to_gateway(core, message, reach.now),
+            Effect::PubSub(message) => self.pass_to_gateway(core, message, io.now),
             Effect::Close(CloseConnection { connection, reason }) => {
                 assert!(!is_local(connection), "the reactor cannot read its own gateway: {reason}");
-                self.close(core, reach, wire_of(connection));
+                self.close(core, io, wire_of(connection));
             }
-            Effect::AdminResponse(answer) => reach.admin_responses.push(answer),
-            Effect::WriteMap(write) => reach.disk.write_map(true_now, write),
+            Effect::AdminResponse(answer) => io.admin_responses.push(answer),
+            Effect::WriteMap(write) => io.disk.write_map(true_now, write),
             Effect::WriteLog(write) => {
-                reach.env.trace.hash_bytes(&write.bytes);
-                reach.disk.write(true_now, core, write);
+                io.env.trace.hash_bytes(&write.bytes);
+                io.disk.write(true_now, core, write);
             }
-            Effect::Read(read) => reach.disk.read(true_now, core, read),
-            Effect::CreateSegment(segment) => reach.disk.create_segment(true_now, core, segment),
-            Effect::ExpediteSegment(segment) => {
-                reach.disk.expedite_segment(true_now, core, segment)
-            }
-            Effect::RemoveSegment(segment) => reach.disk.remove_segment(core, segment),
+            Effect::Read(read) => io.disk.read(true_now, core, read),
+            Effect::CreateSegment(segment) => io.disk.create_segment(true_now, core, segment),
+            Effect::ExpediteSegment(segment) => io.disk.expedite_segment(true_now, core, segment),
+            Effect::RemoveSegment(segment) => io.disk.remove_segment(core, segment),
             Effect::Snapshot(write) => {
-                reach.env.trace.hash_bytes(&write.bytes);
-                reach.disk.write_snapshot(true_now, core, write);
+                io.env.trace.hash_bytes(&write.bytes);
+                io.disk.write_snapshot(true_now, core, write);
             }
-            Effect::RemoveSnapshots(group) => reach.disk.remove_snapshots(true_now, core, group),
+            Effect::RemoveSnapshots(group) => io.disk.remove_snapshots(true_now, core, group),
         }
     }
 
     fn send_to_core(
         &mut self,
         core: CoreId,
-        reach: &mut IoContext<'_>,
+        io: &mut IoContext<'_>,
         to: CoreId,
         message: CoreMessage,
     ) {
         match message {
             CoreMessage::Request { connection, frame } if self.core_queues_full => {
                 let input = Input::NotForwarded { connection, frame: &frame };
-                self.core(core).step(reach.now, input);
+                self.core(core).step(io.now, input);
             }
             message => {
                 let place = self.address(to);
-                reach.env.post(place, InboxItem::Input(Input::CoreMessage { from: core, message }));
+                io.env.post(place, InboxItem::Input(Input::CoreMessage { from: core, message }));
             }
         }
     }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ClusterId, ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
-use sunstar_reactor::Input;
+use sunstar_reactor::{Input, Reactor};
 
 use super::client::client_of;
 use super::clock::NodeClock;
@@ -27,6 +27,7 @@ use super::map_admin::MapAdmin;
 use super::network::{CLIENT_HOST, Delivery, Network, Side, WireId};
 use super::node::{CLUSTER_ID, Membership, Node};
 use super::packet::Packet;
+use super::process::Process;
 use super::shape::Spec;
 use super::turn::TurnOutcome;
 
@@ -112,31 +113,23 @@ impl World {
         let mut nodes = VecMap::new();
         for (info, &smp) in map.nodes.iter().zip(&shape.cores) {
             let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
-            nodes.insert(
-                info.id,
-                Node::new(info.id, smp, ShardMap::clone(&map), clock, &mut random),
-            );
+            let node = Node::new(info.id, smp, ShardMap::clone(&map), clock, &mut random);
+            nodes.insert(info.id, node);
             env.schedule_in(Micros(random.u64(0..200_000)), Event::StartNode { node: info.id });
         }
-        let (wire_ids, connections, timers) = Default::default();
-        let invariants = Invariants::default();
-        let (fault_counts, fault_mix) =
-            (FaultCounts::default(), FaultMix::new(&shape, random.fork()));
-        let repairs = DiskRepairs::new(random.fork());
-        let map_admin = MapAdmin::new(random.fork());
         Self {
-            shape,
             env,
             nodes,
-            wire_ids,
-            connections,
-            timers,
-            invariants,
+            wire_ids: VecMap::new(),
+            connections: VecMap::new(),
+            timers: VecMap::new(),
+            invariants: Invariants::default(),
             cluster_invariants: VecMap::new(),
-            fault_counts,
-            fault_mix,
-            repairs,
-            map_admin,
+            fault_counts: FaultCounts::default(),
+            fault_mix: FaultMix::new(&shape, random.fork()),
+            repairs: DiskRepairs::new(random.fork()),
+            map_admin: MapAdmin::new(random.fork()),
+            shape,
             fault_targets: FaultTargets::default(),
         }
     }
@@ -149,6 +142,12 @@ impl World {
     /// Returns the newest shard map that any node has adopted.
     pub fn map(&self) -> &ShardMap {
         &self.env.map
+    }
+
+    /// Iterates over the reactors of all running nodes.
+    pub(super) fn reactors(&self) -> impl Iterator<Item = &Reactor> {
+        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
+        processes.flat_map(Process::cores).map(|core| &core.reactor)
     }
 
     /// Returns the hash of everything observable so far.

@@ -21,22 +21,23 @@ impl Client {
         while let Some(completion) = self.core.poll_completion() {
             any = true;
             let ticket = completion.ticket;
-            if let Some(aside) = self.unrecorded_calls.remove(&ticket) {
-                if let Purpose::LimitTest(sequence) = aside {
+            if let Some(purpose) = self.unrecorded_calls.remove(&ticket) {
+                if let Purpose::LimitTest(sequence) = purpose {
                     self.trial_outcomes.push((sequence, Status::from_outcome(&completion.outcome)));
                     continue;
                 }
-                let token = check_unrecorded_reply(self.id, &aside, &completion, now)?;
+                let token = check_unrecorded_reply(self.id, &purpose, &completion, now)?;
                 self.session_token = token.or(self.session_token.take());
                 let reply = match completion.outcome {
                     Outcome::Applied(applied) => Reply::read(applied.value),
                     _ => None,
                 };
-                self.advance_sequence(aside, reply, world)?;
+                self.advance_sequence(purpose, reply, world)?;
                 continue;
             }
             let Some(begun) = self.pending.remove(&ticket) else {
-                return Err(duplicate_outcome(self.id, &completion, now));
+                let detail = format!("{completion:?}");
+                return Err(client_failure(self.id, now, "a command has two outcomes", detail));
             };
             match completion.outcome {
                 Outcome::Unknown(Doubt::Forgotten) => return Err(lost_result_failure(&begun, now)),
@@ -45,16 +46,16 @@ impl Client {
                 }
                 _ => {}
             }
-            let guise = self.redis_operations.remove(&ticket);
-            let record = match (guise, completion.outcome) {
-                (Some(guise), Outcome::Applied(applied)) => {
+            let redis_call = self.redis_operations.remove(&ticket);
+            let record = match (redis_call, completion.outcome) {
+                (Some(redis_call), Outcome::Applied(applied)) => {
                     let reply = Reply::read(applied.value);
                     let outcome =
-                        reply.as_ref().and_then(|reply| guise.decode_reply(reply, &applied));
+                        reply.as_ref().and_then(|reply| redis_call.decode_reply(reply, &applied));
                     let Some(outcome) = outcome else {
                         return Err(invalid_reply_failure(&begun, applied.value, now));
                     };
-                    if let Some((call, sequence)) = guise.once_request
+                    if let Some((call, sequence)) = redis_call.once_request
                         && self.random.u32(0..4) == 0
                     {
                         let (due_at, key) =
@@ -77,17 +78,15 @@ impl Client {
     /// Passes a reply, or its absence, to the probe or `WATCH` transaction that sent the request.
     fn advance_sequence(
         &mut self,
-        aside: Purpose,
+        purpose: Purpose,
         reply: Option<Reply>,
         world: &World,
     ) -> Result<(), Failure> {
         let now = world.now();
-        match (aside, reply, &mut self.probe) {
-            (Purpose::Probe, reply, Some(witness)) => {
-                witness.on_reply(reply, world).map_err(|(what, detail)| {
-                    let place = format!("client {}", self.id);
-                    Failure { what: what.to_owned(), place, at: Micros(now.0), detail }
-                })
+        match (purpose, reply, &mut self.probe) {
+            (Purpose::Probe, reply, Some(probe)) => {
+                let checked = probe.on_reply(reply, world);
+                checked.map_err(|(what, detail)| client_failure(self.id, now, what, detail))
             }
             (Purpose::WatchRequest(watching), Some(reply), _) => {
                 let at = now + Micros(1 << self.random.u32(12..22));
@@ -99,26 +98,22 @@ impl Client {
     }
 }
 
-fn duplicate_outcome(client: u64, completion: &Completion<'_>, now: Time) -> Failure {
-    client_failure(client, now, "a command has two outcomes", format!("{completion:?}"))
-}
-
 /// Checks the reply to an unrecorded request. Returns the session token, if one was requested.
 fn check_unrecorded_reply(
     client: u64,
-    aside: &Purpose,
+    purpose: &Purpose,
     completion: &Completion<'_>,
     now: Time,
 ) -> Result<Option<Vec<u8>>, Failure> {
     let Outcome::Applied(applied) = completion.outcome else { return Ok(None) };
     let failure = |what: &str| {
-        let detail = format!("{aside:?}: {:?}", String::from_utf8_lossy(applied.value));
+        let detail = format!("{purpose:?}: {:?}", String::from_utf8_lossy(applied.value));
         client_failure(client, now, what, detail)
     };
     let Some(reply) = Reply::read(applied.value) else {
         return Err(failure("the reply to a call cannot be read"));
     };
-    match (aside, reply) {
+    match (purpose, reply) {
         (Purpose::OpenSession, Reply::Bulk(token)) => Ok(Some(token)),
         (Purpose::OpenSession, _) => Err(failure("a token was not given")),
         (Purpose::Retry(told), _) if told != applied.value => {

@@ -65,10 +65,8 @@ fn zero_tail(volume: &mut Volume, marked: BatchNumber, random: &mut fastrand::Rn
     let mut view = LogView::default();
     for (name, file) in volume.list() {
         if let FileName::Segment(segment) = name {
-            view.push(SegmentView::parse(
-                segment,
-                &volume.file(file).read_all().unwrap_or_default(),
-            ));
+            let bytes = volume.file(file).read_all().unwrap_or_default();
+            view.push(SegmentView::parse(segment, &bytes));
         }
     }
     // Keep one batch that records the log's current start, because older segments may have been overwritten.

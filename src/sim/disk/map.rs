@@ -73,41 +73,19 @@ impl Disk {
 mod tests {
     use std::collections::BTreeMap;
 
-    use sunstar_base::{ClusterId, NodeId};
-    use sunstar_placement::NodeInfo;
     use sunstar_reactor::map_bytes::encode_map;
 
-    use super::super::{DiskSpeed, Settings};
     use super::*;
-
-    fn map_with_epoch(epoch: u64) -> ShardMap {
-        let info = NodeInfo {
-            id: NodeId(1),
-            client_address: "n1:7000".to_owned(),
-            peer_address: "n1:7001".to_owned(),
-        };
-        let mut map = ShardMap::initial(vec![info], 1).expect("one node, one group");
-        map.epoch = epoch;
-        map
-    }
+    use crate::disk::tests::{blank, open_settings};
 
     fn map_write(epoch: u64) -> MapWrite {
-        MapWrite { epoch, bytes: encode_map(&map_with_epoch(epoch)) }
+        let mut map = open_settings().map.clone();
+        map.epoch = epoch;
+        MapWrite { epoch, bytes: encode_map(&map) }
     }
 
     fn start_disk(disk: &mut Disk) -> u64 {
-        let (cluster, node, map) = (ClusterId(7), NodeId(1), &map_with_epoch(1));
-        let (cores, segment_bytes, crashes_in_reshard) = (1, 64 << 10, false);
-        let settings = Settings {
-            cluster,
-            node,
-            map,
-            joining: false,
-            cores,
-            segment_bytes,
-            crashes_in_reshard,
-        };
-        disk.start(&settings).expect("undamaged").map.epoch
+        disk.start(&open_settings()).expect("undamaged").map.epoch
     }
 
     /// Completes the disk operations that are due by `until`.
@@ -123,7 +101,7 @@ mod tests {
     fn a_map_write_is_atomic() {
         let mut kept: BTreeMap<(bool, u64), u32> = BTreeMap::new();
         for seed in 0..100 {
-            let mut disk = Disk::new(DiskSpeed::default(), fastrand::Rng::with_seed(seed));
+            let mut disk = blank(seed);
             assert_eq!(start_disk(&mut disk), 1, "a blank disk keeps none");
             disk.write_map(Time(0), map_write(2));
             assert_eq!(poll_until(&mut disk, Time(1_000_000)), [Output::MapWritten(2)]);
@@ -144,15 +122,13 @@ mod tests {
 
     #[test]
     fn only_the_newest_pending_map_is_written_once_space_is_free() {
-        let mut disk = Disk::new(DiskSpeed::default(), fastrand::Rng::with_seed(1));
+        let mut disk = blank(1);
         start_disk(&mut disk);
         for epoch in 2..6 {
             disk.write_map(Time(0), map_write(epoch));
         }
-        assert_eq!(
-            poll_until(&mut disk, Time(1_000_000)),
-            [Output::MapWritten(2), Output::MapWritten(5)]
-        );
+        let written = poll_until(&mut disk, Time(1_000_000));
+        assert_eq!(written, [Output::MapWritten(2), Output::MapWritten(5)]);
         disk.set_full(true);
         for epoch in 6..9 {
             disk.write_map(Time(1_000_000), map_write(epoch));

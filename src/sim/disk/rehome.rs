@@ -73,12 +73,8 @@ impl Disk {
         let mut homes: Vec<CoreData> = (0..settings.cores).map(|_| CoreData::default()).collect();
         let home = |group| usize::from(ShardMap::home_core(group, settings.cores).0);
         for (core, files) in (0..superblock.cores).map(CoreId).zip(self.cores()) {
-            let log = read_log(
-                core,
-                &files.volume,
-                superblock.log_config(core),
-                PayloadBudget::default(),
-            )?;
+            let config = superblock.log_config(core);
+            let log = read_log(core, &files.volume, config, PayloadBudget::default())?;
             // Ignore data of groups that belong to another core, because it was never in use.
             let is_ours = |group: GroupId| ShardMap::home_core(group, superblock.cores) == core;
             let newest: VecMap<GroupId, Index> = snapshots_in(&files.volume).into_iter().collect();

@@ -105,9 +105,7 @@ impl Disk {
     }
 
     /// Records an acknowledged write that was lost or misdirected.
-    pub(super) fn record_missing_write(&mut self, core: CoreId, write_id: &LogWrite) {
-        let LogWrite { write_id, segment, offset, ref bytes } = *write_id;
-        let write_id = LogWrite { write_id, segment, offset, bytes: bytes.clone() };
-        self.core_mut(core).missing_writes.push(write_id);
+    pub(super) fn record_missing_write(&mut self, core: CoreId, write: &LogWrite) {
+        self.core_mut(core).missing_writes.push(LogWrite { bytes: write.bytes.clone(), ..*write });
     }
 }

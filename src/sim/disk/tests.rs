@@ -3,26 +3,22 @@
 mod snapshots;
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use sunstar_base::{AlignedBuf, ClusterId, GroupId, Index, Micros, NodeId, Term};
-use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_placement::ShardMap;
 use sunstar_reactor::Recovered;
 use sunstar_wal::{EntryRecord, Log, SegmentId};
 
 use super::*;
+use crate::shape::node_info;
 
 const CORE: CoreId = CoreId(0);
 const GROUP: GroupId = GroupId(1);
 const SEGMENT_BYTES: u64 = 64 << 10;
 
-fn single_node_map() -> ShardMap {
-    let info = |id| NodeInfo {
-        id: NodeId(id),
-        client_address: format!("n{id}:7000"),
-        peer_address: format!("n{id}:7001"),
-    };
-    ShardMap::initial(vec![info(1)], 1).expect("one node, one group")
-}
+static MAP: LazyLock<ShardMap> =
+    LazyLock::new(|| ShardMap::initial(vec![node_info(NodeId(1))], 1).expect("one node"));
 
 /// A process that writes entries to a log.
 struct Writer {
@@ -35,12 +31,11 @@ struct Writer {
     durable: Index,
 }
 
-fn open_settings(map: &ShardMap) -> Settings<'_> {
-    let (cluster, node) = (ClusterId(7), NodeId(1));
+pub(super) fn open_settings() -> Settings<'static> {
     Settings {
-        cluster,
-        node,
-        map,
+        cluster: ClusterId(7),
+        node: NodeId(1),
+        map: &MAP,
         joining: false,
         cores: 1,
         segment_bytes: SEGMENT_BYTES,
@@ -48,7 +43,7 @@ fn open_settings(map: &ShardMap) -> Settings<'_> {
     }
 }
 
-fn blank(seed: u64) -> Disk {
+pub(super) fn blank(seed: u64) -> Disk {
     Disk::new(DiskSpeed::default(), fastrand::Rng::with_seed(seed))
 }
 
@@ -63,9 +58,7 @@ fn entry_indexes(recovered: &Recovered) -> Vec<Index> {
 }
 
 impl Writer {
-    fn start(mut disk: Disk, now: Time) -> Self {
-        let map = single_node_map();
-        let start = disk.start(&open_settings(&map)).expect("nothing is damaged");
+    fn resume(disk: Disk, start: RecoveredDisk, now: Time) -> Self {
         let config = start.superblock.log_config(CORE);
         let recovered = single_core_state(start);
         let last = entry_indexes(&recovered).last().copied().unwrap_or_default();
@@ -101,14 +94,12 @@ impl Writer {
         if let Some(last) = writes.last().filter(|_| !self.log.has_staged()) {
             self.flushed.insert(last.id, self.last);
         }
-        for wal in writes {
-            let write = LogWrite {
-                write_id: wal.id,
-                segment: wal.segment,
-                offset: wal.offset,
-                bytes: wal.bytes,
-            };
-            self.disk.write(self.now, CORE, write);
+        self.submit(writes);
+    }
+
+    fn submit(&mut self, writes: Vec<sunstar_wal::Write>) {
+        for sunstar_wal::Write { id, segment, offset, bytes } in writes {
+            self.disk.write(self.now, CORE, LogWrite { write_id: id, segment, offset, bytes });
         }
     }
 
@@ -145,7 +136,9 @@ impl Writer {
 const LONG_WAIT: Micros = Micros::from_secs(10);
 
 fn writer_with_entry(seed: u64) -> Writer {
-    let mut writer = Writer::start(blank(seed), Time(1_000_000));
+    let mut disk = blank(seed);
+    let start = disk.start(&open_settings()).expect("nothing is damaged");
+    let mut writer = Writer::resume(disk, start, Time(1_000_000));
     writer.append(100);
     writer.wait(LONG_WAIT);
     writer
@@ -161,9 +154,8 @@ fn a_log_is_recovered_after_a_restart() {
     writer.wait(LONG_WAIT);
     assert_eq!(writer.durable, writer.last);
     writer.disk.crash_process();
-    let map = single_node_map();
     let superblock = writer.disk.inspect().expect("undamaged").0;
-    let start = writer.disk.start(&open_settings(&map)).expect("undamaged");
+    let start = writer.disk.start(&open_settings()).expect("undamaged");
     assert_eq!((start.superblock, start.formatted), (superblock, false));
     let indices: Vec<Index> = (1..=201).map(Index).collect();
     assert_eq!(entry_indexes(&single_core_state(start)), indices);
@@ -185,9 +177,8 @@ fn crashes_and_power_losses_keep_acknowledged_writes() {
         } else {
             writer.disk.lose_power();
         }
-        let found = single_core_state(
-            writer.disk.start(&open_settings(&single_node_map())).expect("nothing is damaged"),
-        );
+        let found =
+            single_core_state(writer.disk.start(&open_settings()).expect("nothing is damaged"));
         let entries = entry_indexes(&found);
         let last = entries.last().copied().unwrap_or_default();
         assert!(last >= durable && found.log.damage.is_empty(), "{seed}: {last} < {durable}");
@@ -195,8 +186,7 @@ fn crashes_and_power_losses_keep_acknowledged_writes() {
         torn += u32::from(found.log.torn_bytes > 0);
         // Recovered entries must already be durable, because the power may fail right after the start.
         writer.disk.lose_power();
-        let again =
-            writer.disk.start(&open_settings(&single_node_map())).expect("nothing is damaged");
+        let again = writer.disk.start(&open_settings()).expect("nothing is damaged");
         assert_eq!(entry_indexes(&single_core_state(again)), entries, "{seed}");
     }
     assert!(torn > 30 && beyond > 30, "{torn} torn, {beyond} with more than was acknowledged");
@@ -218,17 +208,14 @@ impl Writer {
     fn write_closing_batch(&mut self) {
         let mut writes = Vec::new();
         self.log.seal_closing_batch(&mut writes);
-        for wal in writes {
-            let sunstar_wal::Write { id: write, segment, offset, bytes } = wal;
-            self.disk.write(self.now, CORE, LogWrite { write_id: write, segment, offset, bytes });
-        }
+        self.submit(writes);
         self.wait(LONG_WAIT);
     }
 
     /// Crashes the process, and returns the result of the next start.
     fn restart(&mut self) -> Result<Recovered, OpenError> {
         self.disk.crash_process();
-        self.disk.start(&open_settings(&single_node_map())).map(single_core_state)
+        self.disk.start(&open_settings()).map(single_core_state)
     }
 
     /// Asserts that a restart either recovers all entries or reports damage.
@@ -291,10 +278,8 @@ fn lost_and_misdirected_writes_are_never_silent() {
             }
             let pending = writer.disk.has_pending_damage();
             let found = writer.assert_nothing_is_lost_silently(&format!("{seed}: {harm:?}"));
-            assert!(
-                !pending || harm == WriteFault::Misdirected || found == RecoveryOutcome::Intact,
-                "{seed}"
-            );
+            let may_be_damaged = !pending || harm == WriteFault::Misdirected;
+            assert!(may_be_damaged || found == RecoveryOutcome::Intact, "{seed}");
             found
         });
     }
@@ -308,9 +293,8 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
         writer.wait(LONG_WAIT);
         writer.disk.crash_process();
         assert!(writer.disk.lose_tail(), "{seed}");
-        let (map, cores) = (single_node_map(), 1 + u16::from(seed % 2 == 0));
-        let start =
-            writer.disk.start(&Settings { cores, ..open_settings(&map) }).expect("it starts");
+        let cores = 1 + u16::from(seed % 2 == 0);
+        let start = writer.disk.start(&Settings { cores, ..open_settings() }).expect("it starts");
         let home = &start.cores[usize::from(ShardMap::home_core(GROUP, cores).0)];
         let doubt = home.log.groups.get(&GROUP).map(|group| group.loss_kind().is_some());
         assert!(doubt.unwrap_or(home.log.has_unknown_loss), "{seed}");
@@ -332,7 +316,7 @@ fn an_undetectable_lost_write_is_restored() {
         writer.append(500);
         writer.disk.crash_process();
         writer.disk.lose_power();
-        match writer.disk.start(&open_settings(&single_node_map())).map(single_core_state) {
+        match writer.disk.start(&open_settings()).map(single_core_state) {
             Ok(found) if found.log.damage.is_empty() => {
                 assert!(entry_indexes(&found).last() >= Some(&acknowledged), "{seed}");
                 RecoveryOutcome::Intact
@@ -375,7 +359,7 @@ fn an_unreadable_block_fails_a_start_and_reads_as_empty() {
     let refusal = writer.restart().expect_err("a part of the log cannot be read");
     assert!(matches!(refusal, OpenError::Unreadable { .. }), "{refusal}");
     writer.disk.wipe();
-    assert!(writer.disk.start(&open_settings(&single_node_map())).expect("a blank disk").formatted);
+    assert!(writer.disk.start(&open_settings()).expect("a blank disk").formatted);
 }
 
 #[test]
@@ -424,20 +408,14 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
     }
     let (durable, mut disk) = (writer.durable, writer.disk);
     disk.crash_process();
-    let map = single_node_map();
     let mut unsettled = disk.cores()[0].volume.clone();
-    let start = disk.start(&open_settings(&map)).expect("nothing is damaged");
+    let start = disk.start(&open_settings()).expect("nothing is damaged");
     if !settles {
         unsettled.remove_temporary();
         disk.cores_mut()[0].volume = unsettled;
     }
-    let config = start.superblock.log_config(CORE);
-    let recovered = single_core_state(start);
-    let last = entry_indexes(&recovered).last().copied().unwrap_or_default();
-    assert!(last >= durable, "{seed}");
-    let log = Log::resume(config, recovered.log.state);
-    let flushed = BTreeMap::new();
-    let mut writer = Writer { disk, log, now: writer.now, last, flushed, durable: last };
+    let mut writer = Writer::resume(disk, start, writer.now);
+    assert!(writer.last >= durable, "{seed}");
     let spare = |writer: &Writer| writer.disk.cores()[0].segments.list().len();
     assert!(spare(&writer) > 1, "{seed}: the new segment is there");
     // Append too little to need another segment, whose creation would sync the directory.
@@ -447,7 +425,7 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
     }
     let durable = writer.durable;
     writer.disk.lose_power();
-    let found = writer.disk.start(&open_settings(&map)).map(single_core_state);
+    let found = writer.disk.start(&open_settings()).map(single_core_state);
     found.is_ok_and(|found| entry_indexes(&found).last().is_some_and(|&last| last >= durable))
 }
 
@@ -460,18 +438,18 @@ fn startup_must_sync_the_directory() {
 
 #[test]
 fn startup_must_sync_the_superblock() {
-    let (map, mut lost) = (single_node_map(), 0);
+    let mut lost = 0;
     for seed in 0..20 {
         for settles in [true, false] {
             let mut disk = blank(seed);
-            disk.format(&open_settings(&map));
+            disk.format(&open_settings());
             disk.crash_process();
             if settles {
-                disk.start(&open_settings(&map)).expect("formatted");
+                disk.start(&open_settings()).expect("formatted");
             }
             let before = disk.inspect().expect("formatted").0;
             disk.lose_power();
-            let after = disk.start(&open_settings(&map)).expect("blank, or as before").superblock;
+            let after = disk.start(&open_settings()).expect("blank, or as before").superblock;
             assert!(!settles || after == before, "{seed}: another incarnation");
             lost += u32::from(after != before);
         }
@@ -480,18 +458,16 @@ fn startup_must_sync_the_superblock() {
 }
 
 /// Starts the disk with `cores` cores, and returns the group's recovered entries.
-fn recover_entries(disk: &mut Disk, cores: u16, dies: bool) -> Result<Vec<Index>, OpenError> {
-    let map = single_node_map();
-    let start = disk.start(&Settings { cores, crashes_in_reshard: dies, ..open_settings(&map) })?;
+fn recover_entries(
+    disk: &mut Disk,
+    cores: u16,
+    crashes_in_reshard: bool,
+) -> Result<Vec<Index>, OpenError> {
+    let start = disk.start(&Settings { cores, crashes_in_reshard, ..open_settings() })?;
     assert_eq!((start.superblock.cores, start.cores.len()), (cores, usize::from(cores)));
     let home = usize::from(ShardMap::home_core(GROUP, cores).0);
-    assert!(
-        start
-            .cores
-            .iter()
-            .enumerate()
-            .all(|(core, it)| { core == home || it.log.groups.is_empty() })
-    );
+    let mut others = start.cores.iter().enumerate().filter(|&(core, _)| core != home);
+    assert!(others.all(|(_, it)| it.log.groups.is_empty()));
     Ok(entry_indexes(&start.cores[home]))
 }
 
@@ -527,6 +503,6 @@ fn write_errors_and_unused_cores_have_no_pending_damage() {
     let mut writer = sealed_writer(1, 1);
     assert!(writer.disk.fail_write(CORE, WriteFault::Failed) && !writer.disk.has_pending_damage());
     let mut disk = blank(1);
-    disk.start(&open_settings(&single_node_map())).expect("blank");
+    disk.start(&open_settings()).expect("blank");
     assert!(!disk.fail_write(CORE, WriteFault::Lost) && !disk.has_pending_damage());
 }

@@ -73,11 +73,8 @@ impl Clients {
         self.send_pipeline_to(node, world);
         let CounterWorkload { native_client, records, .. } = &mut self.clusters[node.cluster];
         if native_client.pending_commands().len() == 0 {
-            native_client.submit(
-                b"native".to_vec(),
-                Operation::Increment { delta: 1 },
-                world.now(),
-            );
+            let increment = Operation::Increment { delta: 1 };
+            native_client.submit(b"native".to_vec(), increment, world.now());
         }
         native_client.run_due_work(None, world, records)
     }
@@ -97,10 +94,8 @@ impl Clients {
         counters.sent += 1;
         let lower_bounds =
             counters.acknowledged.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
-        self.pipelines.insert(
-            connection,
-            Pipeline { node, sent_at: world.now(), lower_bounds, received: String::new() },
-        );
+        let (sent_at, received) = (world.now(), String::new());
+        self.pipelines.insert(connection, Pipeline { node, sent_at, lower_bounds, received });
         world.connect(connection, &Port::Redis.address(node.host));
         let lines =
             COUNTER_KEYS.map(|key| format!("INCRBY {key} {}\r\n", increment_amount(node.cluster)));
@@ -115,19 +110,15 @@ impl Clients {
         }
     }
 
-    pub(super) fn handle(
-        &mut self,
-        happened: ClientEvent,
-        world: &mut World,
-    ) -> Result<(), Failure> {
+    pub(super) fn handle(&mut self, event: ClientEvent, world: &mut World) -> Result<(), Failure> {
         // Native clients are numbered from 1.
-        let number = usize::try_from(happened.client()).expect("a few clients");
+        let number = usize::try_from(event.client()).expect("a few clients");
         if let Some(cluster) = number.checked_sub(1) {
             let CounterWorkload { native_client, records, .. } = &mut self.clusters[cluster];
-            native_client.handle(&happened, world.now());
+            native_client.handle(&event, world.now());
             return native_client.run_due_work(None, world, records);
         }
-        match happened {
+        match event {
             ClientEvent::Received { connection, bytes } => {
                 let pipeline = self.pipelines.get_mut(&connection).expect("it is open");
                 pipeline.received += &String::from_utf8_lossy(&bytes);
@@ -148,11 +139,8 @@ impl Clients {
         for CounterWorkload { native_client, mut records, .. } in self.clusters.drain(..) {
             native_client.terminate(world, &mut records);
             if let Some(finding) = history::check(&records).iter().find(|it| !it.is_clean()) {
-                return Err(lifecycle_failure(
-                    world,
-                    "a native client's history cannot be",
-                    finding.to_string(),
-                ));
+                let what = "a native client's history cannot be";
+                return Err(lifecycle_failure(world, what, finding.to_string()));
             }
         }
         Ok(())
@@ -183,10 +171,8 @@ impl Clients {
                 self.command_counts.applied += 1;
                 continue;
             };
-            let detail = format!(
-                "{node:?} counts {count} ({value:#x}) for {}, after {}",
-                COUNTER_KEYS[key], lower_bounds[key]
-            );
+            let (name, bound) = (COUNTER_KEYS[key], lower_bounds[key]);
+            let detail = format!("{node:?} counts {count} ({value:#x}) for {name}, after {bound}");
             return Err(lifecycle_failure(world, broken, detail));
         }
         self.last_answered.insert(node.host, (sent_at, error));

@@ -89,10 +89,8 @@ impl LifecycleRun<'_, '_> {
                 let is_answered =
                     self.members(node.cluster).iter().any(|&it| self.is_initial_node(it));
                 let is_auto = is_answered && self.random.bool();
-                self.start_blank(
-                    node,
-                    if is_auto { InitialState::Auto } else { InitialState::Existing },
-                );
+                let state = if is_auto { InitialState::Auto } else { InitialState::Existing };
+                self.start_blank(node, state);
             } else {
                 self.record_event(node.cluster, "revive");
                 self.install_node(node);
@@ -272,10 +270,8 @@ impl LifecycleRun<'_, '_> {
         let way = (self.any_member(cluster).host, self.any_member(cluster).host);
         if self.random.bool() && way.0 != way.1 {
             self.world.env.network.cut_route(way);
-            self.world.env.schedule_in(
-                Micros(self.random.u64(..3_000_000)),
-                Event::EndFault(FaultEnd::RestoreLinks(vec![way])),
-            );
+            let after = Micros(self.random.u64(..3_000_000));
+            self.world.env.schedule_in(after, Event::EndFault(FaultEnd::RestoreLinks(vec![way])));
         }
     }
 

@@ -12,31 +12,31 @@ use crate::verdict::Failure;
 impl LifecycleRun<'_, '_> {
     /// Waits until the cluster matches its map, and every member has caught up and serves clients.
     pub(super) fn await_healthy(&mut self, cluster: usize) -> Result<(), Failure> {
-        let groups = self.retry_until_ok("a cluster does not come to rest", |story| {
-            story.converged_groups(cluster)
+        let groups = self.retry_until_ok("a cluster does not come to rest", |run| {
+            run.converged_groups(cluster)
         })?;
         let members = self.members(cluster);
-        self.retry_until_ok("a replica does not catch up", |story| {
-            members.iter().try_for_each(|&node| story.check_caught_up(node, &groups))
+        self.retry_until_ok("a replica does not catch up", |run| {
+            members.iter().try_for_each(|&node| run.check_caught_up(node, &groups))
         })?;
         self.await_service(&members)
     }
 
     /// Waits until each of `nodes` is ready, and has acknowledged a new write of every key.
     pub(super) fn await_service(&mut self, nodes: &[NodeInstance]) -> Result<(), Failure> {
-        self.retry_until_ok("a node does not become ready", |story| {
+        self.retry_until_ok("a node does not become ready", |run| {
             nodes.iter().try_for_each(|&node| {
-                let cores: Vec<&Reactor> = story.reactors(node).collect();
+                let cores: Vec<&Reactor> = run.reactors(node).collect();
                 let unready = Reactor::unready_groups(&cores);
                 unready.is_empty().then_some(()).ok_or_else(|| format!("{node:?}: {unready:?}"))
             })
         })?;
         let since = self.world.now();
-        self.retry_until_ok("a member does not serve", |story| {
+        self.retry_until_ok("a member does not serve", |run| {
             let mut result = Ok(());
             for &node in nodes {
-                if let Err(obstacle) = story.clients.check_served(node, since) {
-                    story.clients.send_pipeline_to(node, &mut story.world);
+                if let Err(obstacle) = run.clients.check_served(node, since) {
+                    run.clients.send_pipeline_to(node, &mut run.world);
                     result = Err(obstacle);
                 }
             }
@@ -69,17 +69,11 @@ impl LifecycleRun<'_, '_> {
     pub(super) fn describe_nodes(&self) -> String {
         let mut text = String::new();
         for &node in self.node_by_host.values() {
-            let waits = self.world.nodes[&node.host]
-                .bootstrapper
-                .as_ref()
-                .and_then(|it| it.bootstrap.blocker());
+            let bootstrapper = self.world.nodes[&node.host].bootstrapper.as_ref();
+            let waits = bootstrapper.and_then(|it| it.bootstrap.blocker()).unwrap_or_default();
             let (is_member, epoch) =
                 (self.is_member(node), self.process(node).map(|it| it.peering().map().epoch));
-            _ = writeln!(
-                text,
-                "{node:?}, member: {is_member}, epoch {epoch:?} {}",
-                waits.unwrap_or_default()
-            );
+            _ = writeln!(text, "{node:?}, member: {is_member}, epoch {epoch:?} {waits}");
             for replica in self.reactors(node).flat_map(Reactor::replicas) {
                 _ = writeln!(text, "  {replica:?}");
             }
@@ -124,10 +118,8 @@ impl LifecycleRun<'_, '_> {
 
     fn check_caught_up(&self, node: NodeInstance, groups: &[GroupMembers]) -> Result<(), String> {
         let lags = |of: &&GroupMembers| {
-            of.voters.contains(&node.node_id)
-                && self
-                    .replica(node, of)
-                    .is_none_or(|it| !it.is_intact || it.commit_index < of.commit_index)
+            let is_behind = |it: ReplicaView| !it.is_intact || it.commit_index < of.commit_index;
+            of.voters.contains(&node.node_id) && self.replica(node, of).is_none_or(is_behind)
         };
         groups.iter().find(lags).map_or(Ok(()), |group| Err(format!("{node:?} in {group:?}")))
     }

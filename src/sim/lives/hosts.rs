@@ -62,14 +62,8 @@ impl LifecycleRun<'_, '_> {
             lanes.founders(if is_alone { 1 } else { shape.lanes }).expect("a node for each lane");
         let founding = FoundingConfig { founders, groups: Some(shape.groups), state };
         let listed = nodes.iter().map(|it| (it.id, it.peer_address.clone()));
-        let bootstrap = Bootstrap::new(
-            self.world.now(),
-            node.node_id,
-            listed,
-            founding,
-            lanes,
-            shape.election_timeout,
-        );
+        let (now, timeout) = (self.world.now(), shape.election_timeout);
+        let bootstrap = Bootstrap::new(now, node.node_id, listed, founding, lanes, timeout);
         let blueprint =
             NewCluster { nodes, groups: shape.groups, random: Some(self.random.u32(..)) };
         self.world.node_mut(node.host).bootstrapper = Some(Bootstrapper::new(bootstrap, blueprint));
@@ -79,10 +73,8 @@ impl LifecycleRun<'_, '_> {
     pub(super) fn start_joined(&mut self, node: NodeInstance, map: ShardMap) {
         self.install_node(node);
         let cluster = self.clusters[node.cluster].identity;
-        self.world.node_mut(node.host).set_identity(
-            Identity { cluster, node_id: node.node_id, founding_settings: None },
-            map,
-        );
+        let identity = Identity { cluster, node_id: node.node_id, founding_settings: None };
+        self.world.node_mut(node.host).set_identity(identity, map);
         self.start(node);
     }
 
@@ -142,18 +134,14 @@ impl LifecycleRun<'_, '_> {
         let machine = nodes.get_mut(&node.host).expect("a host of the pool");
         if let Some(home) = machine.bootstrapper.as_mut().and_then(|it| it.tick(env, node.host)) {
             if home.groups > 0 && self.clusters.iter().any(|it| it.identity == home.cluster) {
-                return Err(lifecycle_failure(
-                    &self.world,
-                    "a cluster's groups begin again",
-                    format!("{node:?}"),
-                ));
+                let what = "a cluster's groups begin again";
+                return Err(lifecycle_failure(&self.world, what, format!("{node:?}")));
             }
             machine.kill(env);
             let founding_settings = (home.groups > 0).then_some(home.founding_config);
-            machine.set_identity(
-                Identity { cluster: home.cluster, node_id: node.node_id, founding_settings },
-                home.map,
-            );
+            let identity =
+                Identity { cluster: home.cluster, node_id: node.node_id, founding_settings };
+            machine.set_identity(identity, home.map);
             self.start(node);
         }
         let Some(&Process { rival_cluster: Some(rival), has_formatted, .. }) = self.process(node)
@@ -164,11 +152,8 @@ impl LifecycleRun<'_, '_> {
             self.record_event(node.cluster, "started-over");
             self.start_blank(node, InitialState::Auto);
         } else if self.is_member(node) {
-            return Err(lifecycle_failure(
-                &self.world,
-                "a member stops for a stranger",
-                format!("{node:?}: {rival:?}"),
-            ));
+            let detail = format!("{node:?}: {rival:?}");
+            return Err(lifecycle_failure(&self.world, "a member stops for a stranger", detail));
         } else {
             self.kill(node);
         }

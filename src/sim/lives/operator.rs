@@ -2,11 +2,12 @@
 
 use sunstar_base::{CoreId, NodeId};
 use sunstar_peering::InitialState;
-use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
+use sunstar_placement::{REPLICAS, ShardMap};
 use sunstar_reactor::{AdminOutcome, GroupError, GroupOperation, Input, PlacementOperation};
 
 use super::{Cluster, Host, LifecycleRun, NodeInstance};
 use crate::inbox::InboxItem;
+use crate::map_admin::join_operation;
 use crate::verdict::Failure;
 use crate::world::World;
 
@@ -40,19 +41,10 @@ impl LifecycleRun<'_, '_> {
         let node =
             NodeInstance { cluster, node_id: NodeId(self.clusters[cluster].last_node_id), host };
         self.install_node(node);
-        let NodeInfo { id, client_address, peer_address } = node.node_info();
-        self.edit_map(
-            cluster,
-            &PlacementOperation::AddNode {
-                node: id,
-                client_address,
-                peer_address,
-                zone: None,
-                memory: None,
-            },
-        )?;
-        let map = self.retry_until_ok("no map names a node that was added", |story| {
-            story.map(cluster).filter(|map| map.node(id).is_some()).cloned().ok_or_else(String::new)
+        self.edit_map(cluster, &join_operation(node.node_info()))?;
+        let id = node.node_id;
+        let map = self.retry_until_ok("no map names a node that was added", |run| {
+            run.map(cluster).filter(|map| map.node(id).is_some()).cloned().ok_or_else(String::new)
         })?;
         self.clusters[cluster].members.push(node);
         self.start_joined(node, map);
@@ -72,18 +64,14 @@ impl LifecycleRun<'_, '_> {
     /// Readmits a node's new disk, once each group has committed the removal of the old one.
     pub(super) fn readmit(&mut self, node: NodeInstance) -> Result<(), Failure> {
         let NodeInstance { cluster, node_id, .. } = node;
-        let incarnation =
-            self.retry_until_ok("a wiped node does not find its cluster", |story| {
-                let is_home = story.world.nodes[&node.host].identity.cluster
-                    == story.clusters[cluster].identity;
-                story
-                    .process(node)
-                    .filter(|_| is_home)
-                    .map(|it| it.incarnation)
-                    .ok_or_else(|| format!("{node:?}"))
-            })?;
-        self.retry_until_ok("a wiped node cannot be replaced", |story| {
-            let mut groups = story.groups(cluster)?;
+        let incarnation = self.retry_until_ok("a wiped node does not find its cluster", |run| {
+            let is_home =
+                run.world.nodes[&node.host].identity.cluster == run.clusters[cluster].identity;
+            let process = run.process(node).filter(|_| is_home);
+            process.map(|it| it.incarnation).ok_or_else(|| format!("{node:?}"))
+        })?;
+        self.retry_until_ok("a wiped node cannot be replaced", |run| {
+            let mut groups = run.groups(cluster)?;
             groups.retain(|(_, it)| {
                 let is_out = it.incarnations.get(&node_id) == Some(&incarnation)
                     || it.replicas.iter().all(|replica| replica.node != node_id);
@@ -92,11 +80,11 @@ impl LifecycleRun<'_, '_> {
             for (leader, members) in &groups {
                 let (group, operation) =
                     (members.group, GroupOperation::Replace { node: node_id, incarnation });
-                let core = ShardMap::home_core(group, story.world.nodes[&leader.host].core_count());
-                story.send(*leader, core, Input::AdminGroup { ticket: 0, group, operation });
+                let core = ShardMap::home_core(group, run.world.nodes[&leader.host].core_count());
+                run.send(*leader, core, Input::AdminGroup { ticket: 0, group, operation });
             }
-            let by = story.any_member(cluster);
-            let World { nodes, env, .. } = &mut story.world;
+            let by = run.any_member(cluster);
+            let World { nodes, env, .. } = &mut run.world;
             let machine = nodes.get_mut(&by.host).expect("a host of the pool");
             let is_in =
                 groups.is_empty() && by != node && machine.readmit_peer(env, node_id, incarnation);
@@ -112,8 +100,8 @@ impl LifecycleRun<'_, '_> {
     fn edit_map(&mut self, cluster: usize, operation: &PlacementOperation) -> Result<(), Failure> {
         self.last_request_id += 1;
         let (ticket, mut obstacle) = (self.last_request_id, "no answer".to_owned());
-        self.retry_until_ok("the shard master does not make a change", |story| {
-            let answers = story.world.nodes.values_mut().flat_map(|it| it.replies.drain(..));
+        self.retry_until_ok("the shard master does not make a change", |run| {
+            let answers = run.world.nodes.values_mut().flat_map(|it| it.replies.drain(..));
             for answer in answers.filter(|it| it.ticket == ticket) {
                 match answer.answer {
                     AdminOutcome::Placement(Err(it)) if it.reason != GroupError::NoChange => {
@@ -122,8 +110,8 @@ impl LifecycleRun<'_, '_> {
                     _ => return Ok(()),
                 }
             }
-            let asked = story.any_member(cluster);
-            story.send(asked, CoreId(0), Input::Placement { ticket, operation: operation.clone() });
+            let asked = run.any_member(cluster);
+            run.send(asked, CoreId(0), Input::Placement { ticket, operation: operation.clone() });
             Err(format!("{operation:?}: {obstacle}"))
         })
     }

@@ -79,7 +79,7 @@ impl Bank {
         world.track_slots(key_prefixes.all().map(|place| Slot::of_key(place.as_bytes())));
         let numbers = *next_client..*next_client + BANK_CLIENTS as u64;
         *next_client = numbers.end;
-        let teller = |id| BankClient {
+        let client = |id| BankClient {
             id,
             random: random.fork(),
             sender: RetryingSender::new(id, random.fork()),
@@ -88,7 +88,7 @@ impl Bank {
             acked_writes: [0; 2],
             idle_until: Time(0),
         };
-        let clients = numbers.map(teller).collect();
+        let clients = numbers.map(client).collect();
         Self { key_prefixes, clients, seed: random.u64(..), ..Self::default() }
     }
 
@@ -101,7 +101,7 @@ impl Bank {
     }
 
     pub(crate) fn has_client(&self, number: u64) -> bool {
-        self.clients.iter().any(|teller| teller.id == number)
+        self.clients.iter().any(|client| client.id == number)
     }
 
     pub(crate) fn pending_command(&self) -> Option<&String> {
@@ -113,12 +113,12 @@ impl Bank {
         for at in 0..self.clients.len() {
             if let Some(pause_us) = pause_us
                 && self.clients[at].sender.command.is_none()
-                && let Some(business) = self.next_operation(at, INTERVAL_FACTOR * pause_us, world)
+                && let Some(activity) = self.next_operation(at, INTERVAL_FACTOR * pause_us, world)
             {
-                self.start_operation(at, business, world.now());
+                self.start_operation(at, activity, world.now());
             }
-            let teller = &mut self.clients[at];
-            teller.sender.poll(teller.idle_until, world);
+            let client = &mut self.clients[at];
+            client.sender.poll(client.idle_until, world);
         }
     }
 
@@ -157,14 +157,14 @@ impl Bank {
 
     /// Picks an idle client's next operation, if one is due. A round starts every `period_us`.
     fn next_operation(&mut self, at: usize, period_us: u64, world: &World) -> Option<Activity> {
-        let (teller, now) = (&mut self.clients[at], world.now());
-        if teller.follow_up.is_some() || now < teller.idle_until {
-            return teller.follow_up.take();
+        let (client, now) = (&mut self.clients[at], world.now());
+        if client.follow_up.is_some() || now < client.idle_until {
+            return client.follow_up.take();
         }
         let number = now.0 / period_us;
         let rush = RoundKind::choose(&mut Rng::with_seed(self.seed ^ number));
-        if !self.is_initialized || teller.random.u8(..COMMANDS_PER_ROUND) == 0 {
-            teller.idle_until = Time((number + 1) * period_us);
+        if !self.is_initialized || client.random.u8(..COMMANDS_PER_ROUND) == 0 {
+            client.idle_until = Time((number + 1) * period_us);
         }
         if !self.is_initialized {
             return (at == 0).then_some(Activity::Initialize);
@@ -172,11 +172,11 @@ impl Bank {
         // Whole-keyspace commands need a high work limit, and take too long with tiny time slices.
         let limits = world.shape.limits;
         let may_use_all = limits.work_max > 1_000_000 && limits.slice_work >= 1 << 12;
-        Some(rush.pick_next(at, may_use_all, &mut teller.random))
+        Some(rush.pick_next(at, may_use_all, &mut client.random))
     }
 
-    fn start_operation(&mut self, at: usize, business: Activity, now: Time) {
-        let expected = match business {
+    fn start_operation(&mut self, at: usize, activity: Activity, now: Time) {
+        let expected = match activity {
             Activity::Initialize => Expected::Initialized,
             Activity::Audit => Expected::AuditTotals,
             Activity::ReadAccounts => {
@@ -194,10 +194,10 @@ impl Bank {
             Activity::Persist(place) => Expected::PersistResult(place),
             Activity::CheckPersisted(_, is_there) => Expected::KeyExists(is_there),
         };
-        let (command, is_bare) = (self.key_prefixes.command(business, at), business.omits_once());
-        let teller = &mut self.clients[at];
-        teller.expected = expected;
-        teller.sender.submit(command, is_bare, now);
+        let (command, is_bare) = (self.key_prefixes.command(activity, at), activity.omits_once());
+        let client = &mut self.clients[at];
+        client.expected = expected;
+        client.sender.submit(command, is_bare, now);
     }
 
     fn highest_counter_value(&self) -> i64 {
@@ -206,15 +206,15 @@ impl Bank {
 
     /// Checks and records a reply. Returns the event name to count, or `None` if the reply is wrong.
     fn check_reply(&mut self, at: usize, reply: &Reply) -> Option<&'static str> {
-        let teller = &mut self.clients[at];
-        match (&teller.expected, reply) {
+        let client = &mut self.clients[at];
+        match (&client.expected, reply) {
             (Expected::Initialized, Reply::Null) => {
                 self.is_initialized = true;
                 Some("bank opened")
             }
             (&Expected::NextWriteCount(which), &Reply::Integer(count)) => {
-                (count == teller.acked_writes[which] + 1).then(|| {
-                    teller.acked_writes[which] = count;
+                (count == client.acked_writes[which] + 1).then(|| {
+                    client.acked_writes[which] = count;
                     ["transfer across slots", "write beside transfers"][which]
                 })
             }
@@ -237,11 +237,11 @@ impl Bank {
             }
             (Expected::OneKeyFound, Reply::Integer(1)) => Some("baton found"),
             (&Expected::TtlSet(place), Reply::Simple(_)) => {
-                teller.follow_up = Some(Activity::Persist(place));
+                client.follow_up = Some(Activity::Persist(place));
                 Some("loan made")
             }
             (&Expected::PersistResult(place), &Reply::Integer(kept @ (0 | 1))) => {
-                teller.follow_up = Some(Activity::CheckPersisted(place, kept == 1));
+                client.follow_up = Some(Activity::CheckPersisted(place, kept == 1));
                 Some(if kept == 1 { "loan kept" } else { "loan expired" })
             }
             (&Expected::KeyExists(is_there), &Reply::Integer(found)) => {

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_client::Reply;
+use sunstar_reactor::ReplicaView;
 
 use super::observations::Results;
 use crate::probes::Violation;
@@ -48,11 +49,8 @@ impl Cache {
     }
 
     pub(super) fn insert(&mut self, key: &[u8], length: usize, received_at: Time) {
-        self.values.entry(key.to_vec()).or_insert(CacheItem {
-            length,
-            received_at,
-            is_stale: false,
-        });
+        let item = CacheItem { length, received_at, is_stale: false };
+        self.values.entry(key.to_vec()).or_insert(item);
     }
 
     /// Drops the keys of an invalidation message; null stands for all.
@@ -90,10 +88,8 @@ impl Cache {
         if let AuditPhase::FirstPing = std::mem::take(&mut self.audit) {
             self.audit = AuditPhase::BetweenPings;
         } else if let Some((key, copy)) = self.values.iter().find(|(_, copy)| copy.is_stale) {
-            return Err((
-                "a cached value is not invalidated",
-                format!("{}: {copy:?}", key.escape_ascii()),
-            ));
+            let detail = format!("{}: {copy:?}", key.escape_ascii());
+            return Err(("a cached value is not invalidated", detail));
         }
         Ok(())
     }
@@ -102,11 +98,7 @@ impl Cache {
 fn has_caught_up(world: &World, node: NodeId, applied: &VecMap<GroupId, Index>) -> bool {
     // A core with unprocessed input may not have passed its invalidations to the gateway yet.
     let Some(process) = &world.nodes[&node].process else { return false };
-    process.cores().all(|core| {
-        !core.has_input
-            && core
-                .reactor
-                .replicas()
-                .all(|it| it.leader.is_none() || Some(&it.applied_index) >= applied.get(&it.group))
-    })
+    let is_current =
+        |it: ReplicaView| it.leader.is_none() || Some(&it.applied_index) >= applied.get(&it.group);
+    process.cores().all(|core| !core.has_input && core.reactor.replicas().all(is_current))
 }

@@ -11,10 +11,8 @@ use super::observations::Results;
 use super::request::{Form, Request, encode_command, is_refusal};
 use crate::client::{LOCAL_ID_BITS, Records};
 use crate::environment::flip_bit;
-use crate::node::Membership;
 use crate::packet::Port;
 use crate::probes::Violation;
-use crate::process::Process;
 use crate::workload::{CommandGenerator, Workload};
 use crate::world::{ClientEvent, World};
 
@@ -62,11 +60,9 @@ impl RedisClient {
 
     /// Returns the number of requests that are waiting to be sent or answered.
     pub(crate) fn pending_count(&self) -> usize {
-        let sent = self
-            .connections
-            .values()
-            .map(|it| it.pending_replies.len() + usize::from(it.pending_cas.is_some()));
-        self.backlog.len() + sent.sum::<usize>()
+        let sent =
+            |it: &Connection| it.pending_replies.len() + usize::from(it.pending_cas.is_some());
+        self.backlog.len() + self.connections.values().map(sent).sum::<usize>()
     }
 
     /// Queues one operation, or several as a transaction.
@@ -90,13 +86,8 @@ impl RedisClient {
         let begun = |(key, operation)| Begun { client: self.id, key, operation, invoked: now };
         let commands: Vec<Begun> = operations.into_iter().map(begun).collect();
         if !commands.is_empty() {
-            self.backlog.push(Request {
-                commands,
-                form,
-                due_at: now,
-                attempts: 0,
-                may_have_run: false,
-            });
+            let request = Request { commands, form, due_at: now, attempts: 0, may_have_run: false };
+            self.backlog.push(request);
         }
     }
 
@@ -120,9 +111,8 @@ impl RedisClient {
             if connection.cache.as_mut().is_some_and(|cache| cache.audit(node, world, ledger)) {
                 connection.queue_command("PING", PendingReply::Pong);
             }
-            let sends = connection.flush(node, world);
-            // Disconnect from a retired node, because a powered-off machine never resets its connections.
-            let is_gone = world.nodes[&node].membership == Membership::Retired;
+            let sends = connection.flush(world);
+            let is_gone = connection.is_node_retired(world);
             if is_gone || sends && habits.is_some() && self.random.u32(..FAULT_ONE_IN) == 0 {
                 lost.push(node);
             }
@@ -150,7 +140,7 @@ impl RedisClient {
         match happened {
             ClientEvent::Connected { .. } => connection.is_established = true,
             ClientEvent::Received { bytes, .. } => {
-                connection.receive(node, bytes, world);
+                connection.receive(bytes, world);
                 while let Some((awaited, replies)) = self.connection(node).poll(ledger) {
                     self.handle_replies(node, now, awaited, &replies, ledger)?;
                 }
@@ -256,10 +246,8 @@ impl RedisClient {
         ledger: &mut Results,
     ) -> Result<(), Violation> {
         let unfit = |request: &Request| {
-            (
-                "a Redis command has a reply that does not fit it",
-                format!("{request:?}: {replies:?}"),
-            )
+            let detail = format!("{request:?}: {replies:?}");
+            ("a Redis command has a reply that does not fit it", detail)
         };
         match (&request.form, replies) {
             (Form::Watch, [Reply::Error(error), _]) | (_, [.., Reply::Error(error)]) => {
@@ -341,9 +329,8 @@ impl RedisClient {
         } else {
             Outcome::Rejected { reason }
         };
-        self.records.extend(
-            request.commands.into_iter().map(|it| history_record(it, outcome.clone(), now)),
-        );
+        let record = |it| history_record(it, outcome.clone(), now);
+        self.records.extend(request.commands.into_iter().map(record));
     }
 
     fn default_node(&mut self, world: &World) -> NodeId {
@@ -355,8 +342,7 @@ impl RedisClient {
     fn connect(&mut self, node: NodeId, world: &mut World) -> &mut Connection {
         self.connections.entry(node).or_insert_with(|| {
             self.last_connection.0 += 1;
-            world.connect(self.last_connection, &Port::Redis.address(node));
-            let mut connection = Connection::new(self.last_connection);
+            let mut connection = Connection::open(self.last_connection, node, world);
             if self.random.u32(..4) == 0 {
                 connection.queue_command("READONLY", PendingReply::Ignored);
             }
@@ -393,9 +379,7 @@ impl RedisClient {
 /// Whether the owner of `slot` runs a cluster version in which `WATCH` also tracks absent keys.
 fn watches_absent_keys(slot: Slot, world: &World) -> bool {
     let owner = world.map().group_of(slot);
-    let processes = world.nodes.values().filter_map(|node| node.process.as_ref());
-    let mut groups =
-        processes.flat_map(Process::cores).flat_map(|core| core.reactor.status(false).groups);
+    let mut groups = world.reactors().flat_map(|it| it.status(false).groups);
     groups.any(|it| it.group == owner && ClusterVersion(it.version).rules().marks_absent_keys())
 }
 

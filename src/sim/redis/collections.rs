@@ -105,10 +105,8 @@ impl CollectionClients {
         let (told, span) = (numbers_in_reply(&reply), began..world.now());
         let Some(key) = queue_of(&command) else {
             return client.model.apply(&command, told.clone()).map_err(|expected| {
-                (
-                    "a collection differs from its model",
-                    format!("{command}: {told:?}, not {expected:?}"),
-                )
+                let detail = format!("{command}: {told:?}, not {expected:?}");
+                ("a collection differs from its model", detail)
             });
         };
         let queue = self.queues.entry(key).or_default();

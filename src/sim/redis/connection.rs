@@ -9,11 +9,14 @@ use sunstar_wire::resp::{ReadError, Reader, Token};
 use super::cache::Cache;
 use super::observations::Results;
 use super::request::{Form, Request, encode_command};
+use crate::node::Membership;
+use crate::packet::Port;
 use crate::world::World;
 
 #[derive(Debug, Default)]
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
+    node: NodeId,
     /// Whether the connection is established. Until then `output` is not sent, so no command can have run.
     pub(super) is_established: bool,
     output: Vec<u8>,
@@ -39,8 +42,14 @@ pub(super) enum PendingReply {
 }
 
 impl Connection {
-    pub(super) fn new(id: ConnectionId) -> Self {
-        Self { id, ..Self::default() }
+    pub(super) fn open(id: ConnectionId, node: NodeId, world: &mut World) -> Self {
+        world.connect(id, &Port::Redis.address(node));
+        Self { id, node, ..Self::default() }
+    }
+
+    /// Whether the node was removed. The client must then disconnect, since a powered-off machine resets nothing.
+    pub(super) fn is_node_retired(&self, world: &World) -> bool {
+        world.nodes[&self.node].membership == Membership::Retired
     }
 
     pub(super) fn queue_command(&mut self, words: &str, awaited: PendingReply) {
@@ -54,18 +63,19 @@ impl Connection {
     }
 
     /// Sends the buffered output if possible, and returns whether it was sent.
-    pub(super) fn flush(&mut self, node: NodeId, world: &mut World) -> bool {
+    pub(super) fn flush(&mut self, world: &mut World) -> bool {
         let sends = self.is_established && !self.output.is_empty();
         if sends {
-            let (id, now, bytes) = (self.id, world.now(), std::mem::take(&mut self.output));
+            let (id, node, now) = (self.id, self.node, world.now());
+            let bytes = std::mem::take(&mut self.output);
             world.env.trace.log(now, || format!("Redis {id} to {node}: {}", bytes.escape_ascii()));
             world.send_intact(id, &bytes);
         }
         sends
     }
 
-    pub(super) fn receive(&mut self, node: NodeId, bytes: &[u8], world: &mut World) {
-        let (id, now) = (self.id, world.now());
+    pub(super) fn receive(&mut self, bytes: &[u8], world: &mut World) {
+        let (id, node, now) = (self.id, self.node, world.now());
         world.env.trace.log(now, || format!("Redis {id} from {node}: {}", bytes.escape_ascii()));
         self.input.extend_from_slice(bytes);
     }

@@ -20,9 +20,8 @@ pub(crate) struct HalfCloseClients {
     node: NodeId,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct OneShotConnection {
-    node: NodeId,
     connection: Connection,
     replies: Vec<Reply>,
     closes_on_connect: bool,
@@ -48,18 +47,11 @@ impl HalfCloseClients {
     ) -> ConnectionId {
         let id =
             ConnectionId((self.client_number << LOCAL_ID_BITS) + self.connections.len() as u64);
-        world.connect(id, &Port::Redis.address(self.node));
-        let mut connection = Connection::new(id);
+        let mut connection = Connection::open(id, self.node, world);
         for command in commands {
             connection.queue_command(command, PendingReply::Ignored);
         }
-        let visit = OneShotConnection {
-            node: self.node,
-            connection,
-            replies: Vec::new(),
-            closes_on_connect,
-            is_closed: false,
-        };
+        let visit = OneShotConnection { connection, closes_on_connect, ..Default::default() };
         self.connections.insert(id, visit);
         id
     }
@@ -78,13 +70,13 @@ impl HalfCloseClients {
         match happened {
             ClientEvent::Connected { .. } => {
                 connection.is_established = true;
-                connection.flush(visit.node, world);
+                connection.flush(world);
                 if visit.closes_on_connect {
                     world.close_sending(connection.id);
                 }
             }
             ClientEvent::Received { bytes, .. } => {
-                connection.receive(visit.node, bytes, world);
+                connection.receive(bytes, world);
                 while let Some((_, replies)) = connection.poll(ledger) {
                     visit.replies.extend(replies);
                 }
@@ -111,7 +103,7 @@ impl HalfCloseClients {
         }
         visit.closes_on_connect = true;
         if visit.connection.is_established {
-            visit.connection.flush(visit.node, world);
+            visit.connection.flush(world);
             world.close_sending(id);
         }
     }

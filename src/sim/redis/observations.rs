@@ -37,11 +37,8 @@ impl Results {
             let greatest = self.list_lengths.entry(key.clone()).or_default();
             *greatest = list_length.max(*greatest);
             if let Some(connection) = connection {
-                self.pipelines.push(
-                    connection,
-                    key,
-                    OrderKey { list_length, is_read: record.operation.is_read() },
-                );
+                let rank = OrderKey { list_length, is_read: record.operation.is_read() };
+                self.pipelines.push(connection, key, rank);
             }
         }
     }

@@ -7,15 +7,13 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use sunstar_base::{ConnectionId, Micros, NodeId, Slot, Time, decimal};
+use sunstar_base::{ConnectionId, Micros, Slot, Time, decimal};
 use sunstar_client::Reply;
 use sunstar_placement::Layout;
 
 use super::connection::{Connection, PendingReply};
 use super::observations::Results;
 use crate::client::LOCAL_ID_BITS;
-use crate::node::Membership;
-use crate::packet::Port;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
 
@@ -44,7 +42,7 @@ pub(crate) struct PipelineChecker {
 struct PipelineClient {
     id: u64,
     random: Rng,
-    connection: Option<(NodeId, Connection)>,
+    connection: Option<Connection>,
     last_connection: ConnectionId,
     write_count: i64,
     pipeline: Option<Pipeline>,
@@ -67,12 +65,11 @@ struct Pipeline {
 
 impl PipelineChecker {
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        world.track_slots(
-            (0..KEY_COUNT).step_by(4).map(|leg| Slot::of_key(key_name(leg).as_bytes())),
-        );
+        let slots = (0..KEY_COUNT).step_by(4).map(|leg| Slot::of_key(key_name(leg).as_bytes()));
+        world.track_slots(slots);
         let numbers = *next_client..*next_client + CLIENT_COUNT as u64;
         *next_client = numbers.end;
-        let runner = |id| PipelineClient {
+        let client = |id| PipelineClient {
             id,
             random: random.fork(),
             connection: None,
@@ -81,45 +78,38 @@ impl PipelineChecker {
             pipeline: None,
             idle_until: Time(0),
         };
-        Self { clients: numbers.map(runner).collect(), ..Self::default() }
+        Self { clients: numbers.map(client).collect(), ..Self::default() }
     }
 
     pub(crate) fn has_client(&self, number: u64) -> bool {
-        self.clients.iter().any(|runner| runner.id == number)
+        self.clients.iter().any(|client| client.id == number)
     }
 
     pub(crate) fn pending_pipeline(&self) -> Option<&String> {
-        self.clients.iter().find_map(|runner| runner.pipeline.as_ref().map(|lap| &lap.label))
+        self.clients.iter().find_map(|client| client.pipeline.as_ref().map(|lap| &lap.label))
     }
 
     /// Sends pending output. Starts new pipelines only if `pause_us`, the mean pause, is given.
     pub(crate) fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
         let now = world.now();
-        for (at, runner) in self.clients.iter_mut().enumerate() {
-            // Disconnect from a retired node, because a powered-off machine never resets its connections.
-            if runner
-                .connection
-                .as_ref()
-                .is_some_and(|(node, _)| world.nodes[node].membership == Membership::Retired)
-            {
-                runner.disconnect(world);
+        for (at, client) in self.clients.iter_mut().enumerate() {
+            if client.connection.as_ref().is_some_and(|it| it.is_node_retired(world)) {
+                client.disconnect(world);
             }
             // All clients wake at the same time, so that their pipelines overlap. A shortened pause cuts a long wait
             // short, which could otherwise outlast the migration that it targets.
             let is_due = |period: &u64| {
-                runner.idle_until <= now || runner.idle_until.0 > now.0 + period + START_JITTER_US
+                client.idle_until <= now || client.idle_until.0 > now.0 + period + START_JITTER_US
             };
-            if let Some(period) = pause_us
-                .map(|it| 8 * it.max(1))
-                .filter(|it| runner.pipeline.is_none() && is_due(it))
-            {
-                runner.idle_until = Time((now.0 / period + 1) * period)
-                    + Micros(runner.random.u64(..START_JITTER_US));
-                world.set_timer(runner.id, runner.idle_until);
-                runner.send_pipeline(at, self.highest_seen, world);
+            let period = pause_us.map(|it| 8 * it.max(1));
+            if let Some(period) = period.filter(|it| client.pipeline.is_none() && is_due(it)) {
+                client.idle_until = Time((now.0 / period + 1) * period)
+                    + Micros(client.random.u64(..START_JITTER_US));
+                world.set_timer(client.id, client.idle_until);
+                client.send_pipeline(at, self.highest_seen, world);
             }
-            if let Some((node, connection)) = &mut runner.connection {
-                connection.flush(*node, world);
+            if let Some(connection) = &mut client.connection {
+                connection.flush(world);
             }
         }
     }
@@ -163,15 +153,15 @@ impl PipelineChecker {
                     known[at] = number;
                 }
                 (None, Reply::Array(scores)) => {
-                    for (runner, score) in scores.iter().map(parse_score).enumerate() {
+                    for (client, score) in scores.iter().map(parse_score).enumerate() {
                         let how = || {
                             format!(
-                                "command {place} of `{}` misses a write of {runner}: {:?}, after {:?}",
+                                "command {place} of `{}` misses a write of {client}: {:?}, after {:?}",
                                 lap.label, lap.replies, lap.seen_at_start
                             )
                         };
-                        self.check_read(runner, leg, score, known[runner], how)?;
-                        known[runner] = known[runner].max(score);
+                        self.check_read(client, leg, score, known[client], how)?;
+                        known[client] = known[client].max(score);
                     }
                 }
                 (None, other) => {
@@ -186,7 +176,7 @@ impl PipelineChecker {
     /// Checks a read that returned a client's write number `found`, when its write `known` had already taken effect.
     fn check_read(
         &mut self,
-        runner: usize,
+        client: usize,
         leg: usize,
         found: i64,
         known: i64,
@@ -195,11 +185,11 @@ impl PipelineChecker {
         if found >= known {
             return Ok(());
         }
-        if self.acked_writes.range((runner, leg, found + 1)..=(runner, leg, known)).next().is_some()
+        if self.acked_writes.range((client, leg, found + 1)..=(client, leg, known)).next().is_some()
         {
             return Err(how());
         }
-        if let Some(lap) = &mut self.clients[runner].pipeline {
+        if let Some(lap) = &mut self.clients[client].pipeline {
             let numbers =
                 lap.commands.iter().filter_map(|&(own, write)| write.filter(|_| own == leg));
             lap.unseen
@@ -211,11 +201,10 @@ impl PipelineChecker {
 
 impl PipelineClient {
     fn send_pipeline(&mut self, at: usize, seen_at_start: WriteNumbers, world: &mut World) {
-        let (_, connection) = self.connection.get_or_insert_with(|| {
+        let connection = self.connection.get_or_insert_with(|| {
             let node = self.random.choice(world.members()).expect("a cluster has members");
             self.last_connection.0 += 1;
-            world.connect(self.last_connection, &Port::Redis.address(node));
-            (node, Connection::new(self.last_connection))
+            Connection::open(self.last_connection, node, world)
         });
         // Pick the pipeline's share of writes, in quarters.
         let writes_in_four = self.random.choice([0, 0, 2, 4]).expect("there are some");
@@ -247,12 +236,12 @@ impl PipelineClient {
         world: &mut World,
         ledger: &mut Results,
     ) -> Option<Pipeline> {
-        let (node, connection) =
-            self.connection.as_mut().filter(|(_, it)| Some(it.id) == happened.connection())?;
+        let connection =
+            self.connection.as_mut().filter(|it| Some(it.id) == happened.connection())?;
         match happened {
             ClientEvent::Connected { .. } => connection.is_established = true,
             ClientEvent::Received { bytes, .. } => {
-                connection.receive(*node, bytes, world);
+                connection.receive(bytes, world);
                 while let Some((_, replies)) = connection.poll(ledger) {
                     self.pipeline.as_mut()?.replies.extend(replies);
                 }
@@ -265,7 +254,7 @@ impl PipelineClient {
 
     /// Closes the connection, and discards the pipeline in flight, whose outcome is unknown.
     fn disconnect(&mut self, world: &mut World) {
-        if let Some((_, connection)) = self.connection.take() {
+        if let Some(connection) = self.connection.take() {
             world.close(connection.id);
         }
         self.pipeline = None;

@@ -59,11 +59,8 @@ impl Request {
         match &self.form {
             Form::Plain => encode_operation(&[], first, out),
             Form::ExactlyOnce(session, sequence) => {
-                encode_operation(
-                    &[b"ONCE", &first.key, session, sequence.to_string().as_bytes()],
-                    first,
-                    out,
-                );
+                let sequence = sequence.to_string();
+                encode_operation(&[b"ONCE", &first.key, session, sequence.as_bytes()], first, out);
             }
             Form::Watch => {
                 encode_command(&[b"WATCH", &first.key], out);

@@ -87,7 +87,7 @@ enum FuzzStep {
 }
 
 impl Fuzzers {
-    /// Creates the clients. `places` are the bank workload's key prefixes.
+    /// Creates the clients. `key_prefixes` are the bank workload's key prefixes.
     pub(crate) fn new(
         next_client: &mut u64,
         key_prefixes: impl Iterator<Item = String>,
@@ -98,7 +98,7 @@ impl Fuzzers {
         let slots = key_prefixes.iter().map(|place| Slot::of_key(place.as_bytes())).collect();
         let numbers = *next_client..*next_client + FUZZER_COUNT;
         *next_client = numbers.end;
-        let sampler = |id| {
+        let fuzzer = |id| {
             let mut machine = Machine::new(GroupId(1), &slots);
             machine.begin_entry(Index(1), Term(1), REFERENCE_TIME);
             let session = machine.open_session(0).expect("it is the first");
@@ -112,11 +112,11 @@ impl Fuzzers {
                 idle_until: Time(0),
             }
         };
-        Self { key_prefixes, fuzzers: numbers.map(sampler).collect() }
+        Self { key_prefixes, fuzzers: numbers.map(fuzzer).collect() }
     }
 
     pub(crate) fn has_client(&self, number: u64) -> bool {
-        self.fuzzers.iter().any(|sampler| sampler.id == number)
+        self.fuzzers.iter().any(|fuzzer| fuzzer.id == number)
     }
 
     pub(crate) fn pending_command(&self) -> Option<&String> {
@@ -125,14 +125,14 @@ impl Fuzzers {
 
     /// Sends the requests that are due. Starts new commands only if `pause_us`, the mean pause, is given.
     pub(crate) fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
-        for sampler in &mut self.fuzzers {
+        for fuzzer in &mut self.fuzzers {
             if let Some(pause_us) = pause_us
-                && sampler.sender.command.is_none()
-                && sampler.idle_until <= world.now()
+                && fuzzer.sender.command.is_none()
+                && fuzzer.idle_until <= world.now()
             {
-                sampler.begin_step(&self.key_prefixes, INTERVAL_FACTOR * pause_us, world.now());
+                fuzzer.begin_step(&self.key_prefixes, INTERVAL_FACTOR * pause_us, world.now());
             }
-            sampler.sender.poll(sampler.idle_until, world);
+            fuzzer.sender.poll(fuzzer.idle_until, world);
         }
     }
 
@@ -190,16 +190,11 @@ impl CommandFuzzer {
             }
         }
         let is_scripted = random.u8(..4) == 0;
+        let words = &sample.words;
+        let command = if is_scripted { eval_command(PCALL, keys, words) } else { words.clone() };
         let steps = [
             (FuzzStep::FillKeys, eval_command(FILL_SCRIPT, keys, &fills)),
-            (
-                FuzzStep::RunCommand,
-                if is_scripted {
-                    eval_command(PCALL, keys, &sample.words)
-                } else {
-                    sample.words.clone()
-                },
-            ),
+            (FuzzStep::RunCommand, command),
             (FuzzStep::DigestKeys, eval_command(DIGEST_SCRIPT, keys, &[])),
         ];
         let steps = steps
@@ -236,6 +231,7 @@ impl FuzzRound {
         let has_tip = |tip| self.sample.command.tips.contains(&CommandTip(tip));
         let tells_times =
             self.sample.words.iter().any(|word| CLOCK_DEPENDENT_WORDS.contains(&word.as_str()));
+        let writes_at_random = self.sample.picks_at_random() && !self.sample.command.is_read();
         let is_right = match (step, reply, &expected) {
             (_, Reply::Error(_), _) | (_, _, Reply::Error(_)) => *reply == expected,
             (FuzzStep::RunCommand, ..) if has_tip("nondeterministic_output") || tells_times => true,
@@ -244,11 +240,7 @@ impl FuzzRound {
             {
                 found.len() == all.len() && all.iter().all(|it| found.contains(it))
             }
-            (FuzzStep::DigestKeys, ..)
-                if self.sample.picks_at_random() && !self.sample.command.is_read() =>
-            {
-                true
-            }
+            (FuzzStep::DigestKeys, ..) if writes_at_random => true,
             _ => *reply == expected,
         };
         if !is_right {

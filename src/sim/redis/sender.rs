@@ -9,7 +9,6 @@ use super::connection::{Connection, PendingReply};
 use super::observations::Results;
 use super::request::is_refusal;
 use crate::client::LOCAL_ID_BITS;
-use crate::node::Membership;
 use crate::packet::Port;
 use crate::world::{ClientEvent, World};
 
@@ -21,7 +20,7 @@ pub(super) struct RetryingSender {
     client_number: u64,
     random: Rng,
     /// The connection of the current or last attempt.
-    connection: Option<(NodeId, Connection)>,
+    connection: Option<Connection>,
     sent_eof: bool,
     last_connection: ConnectionId,
     /// The node named by the last `MOVED` error.
@@ -74,17 +73,12 @@ impl RetryingSender {
 
     /// Sends the attempt if it is due, and sets the timer for the next attempt or for `rests_until`.
     pub(super) fn poll(&mut self, rests_until: Time, world: &mut World) {
-        // Fail an attempt at a retired node, because a powered-off machine never resets its connections.
-        if self
-            .connection
-            .as_ref()
-            .is_some_and(|(node, _)| world.nodes[node].membership == Membership::Retired)
-        {
+        if self.connection.as_ref().is_some_and(|it| it.is_node_retired(world)) {
             self.fail_attempt(world);
         }
         if self.due_at.take_if(|due| *due <= world.now()).is_some() {
-            match self.connection.as_ref().filter(|(_, it)| !it.pending_replies.is_empty()) {
-                Some((_, connection)) if connection.is_established && self.random.bool() => {
+            match self.connection.as_ref().filter(|it| !it.pending_replies.is_empty()) {
+                Some(connection) if connection.is_established && self.random.bool() => {
                     world.close_sending(connection.id);
                     self.sent_eof = true;
                 }
@@ -92,8 +86,8 @@ impl RetryingSender {
                 None => self.send_attempt(world),
             }
         }
-        if let Some((node, connection)) = &mut self.connection {
-            connection.flush(*node, world);
+        if let Some(connection) = &mut self.connection {
+            connection.flush(world);
         }
         let now = world.now();
         if let Some(at) = self.due_at.into_iter().chain([rests_until]).filter(|&at| at > now).min()
@@ -109,12 +103,12 @@ impl RetryingSender {
         world: &mut World,
         ledger: &mut Results,
     ) -> Option<Reply> {
-        let (node, connection) =
-            self.connection.as_mut().filter(|(_, it)| Some(it.id) == happened.connection())?;
+        let connection =
+            self.connection.as_mut().filter(|it| Some(it.id) == happened.connection())?;
         match happened {
             ClientEvent::Connected { .. } => connection.is_established = true,
             ClientEvent::Received { bytes, .. } => {
-                connection.receive(*node, bytes, world);
+                connection.receive(bytes, world);
                 let (_, mut replies) = connection.poll(ledger)?;
                 return self.handle_reply(replies.pop()?, world);
             }
@@ -126,9 +120,7 @@ impl RetryingSender {
 
     fn handle_reply(&mut self, reply: Reply, world: &mut World) -> Option<Reply> {
         self.due_at = None;
-        if let Some((_, connection)) =
-            self.connection.take_if(|_| std::mem::take(&mut self.sent_eof))
-        {
+        if let Some(connection) = self.connection.take_if(|_| std::mem::take(&mut self.sent_eof)) {
             world.close(connection.id);
         }
         match &reply {
@@ -149,15 +141,11 @@ impl RetryingSender {
 
     fn send_attempt(&mut self, world: &mut World) {
         let Some((command, _)) = &self.command else { return };
-        let (_, connection) = self.connection.get_or_insert_with(|| {
-            let node = self
-                .redirect_target
-                .take()
-                .or_else(|| self.random.choice(world.members()))
-                .expect("a cluster has members");
+        let connection = self.connection.get_or_insert_with(|| {
+            let node = self.redirect_target.take().or_else(|| self.random.choice(world.members()));
+            let node = node.expect("a cluster has members");
             self.last_connection.0 += 1;
-            world.connect(self.last_connection, &Port::Redis.address(node));
-            (node, Connection::new(self.last_connection))
+            Connection::open(self.last_connection, node, world)
         });
         let line = match &self.session {
             None => "SESSION OPEN",
@@ -175,7 +163,7 @@ impl RetryingSender {
 
     /// Closes the connection, and schedules a retry at a random node after a backoff.
     fn fail_attempt(&mut self, world: &mut World) {
-        if let Some((_, connection)) = self.connection.take() {
+        if let Some(connection) = self.connection.take() {
             world.close(connection.id);
             if self.without_once && connection.is_established {
                 self.unanswered_attempts += connection.pending_replies.len();

@@ -3,9 +3,9 @@
 use sunstar_base::{Micros, Slot};
 use sunstar_client::Options;
 use sunstar_history::{self as history, Operation};
+use sunstar_reactor::Reactor;
 
 use super::{ELECTION_TIMEOUTS_MAX, NEVER, Run};
-use crate::process::Process;
 use crate::verdict::Failure;
 use crate::workload::{find_torn_batch, key_in_slots};
 
@@ -54,10 +54,8 @@ impl Run<'_, '_> {
         // If its gateway died, a whole-keyspace transaction keeps all slots locked until its lease expires.
         self.run_while(now + bound + self.longest_range_lease(), waiting)?;
         for number in probes {
-            let late =
-                self.clients[&number].pending_commands().next().map(|begun| format!("{begun:?}"));
-            if let Some(late) = late {
-                let detail = format!("{late}\n{}", self.world.describe());
+            if let Some(late) = self.clients[&number].pending_commands().next() {
+                let detail = format!("{late:?}\n{}", self.world.describe());
                 return Err(
                     self.failure("a group takes no write long after the last fault", detail)
                 );
@@ -70,8 +68,7 @@ impl Run<'_, '_> {
 
     /// Returns the longest lease of any lock on a range of slots, or zero if there is none.
     fn longest_range_lease(&self) -> Micros {
-        let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
-        let seen = processes.flat_map(Process::cores).flat_map(|core| core.reactor.open_txns());
+        let seen = self.world.reactors().flat_map(Reactor::open_txns);
         // Only transactions that lock slot ranges have a start time of 0.
         let runs = seen.filter(|(left, _)| left.held.is_some() && left.transaction.since == 0);
         let longest = runs.map(|(left, _)| left.transaction.lease_ms).max();
@@ -115,8 +112,7 @@ impl Run<'_, '_> {
     /// Checks every replica's contents against its incremental hash. Rolling back a request restores the hash, so any
     /// leftover of an incomplete rollback is detected here.
     pub(super) fn check_hashes(&self) -> Result<(), Failure> {
-        let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
-        for reactor in processes.flat_map(Process::cores).map(|core| &core.reactor) {
+        for reactor in self.world.reactors() {
             for status in reactor.status(true).groups {
                 let kept = reactor.replicas().find(|replica| replica.group == status.group);
                 let kept = kept.map(|replica| format!("{:016x}", replica.state_hash));
@@ -132,10 +128,8 @@ impl Run<'_, '_> {
     /// Reads every key once more, and checks the whole history.
     pub(super) fn check_history(&mut self) -> Result<(), Failure> {
         let keys = self.plan.workload.keys().chain(self.plan.redis_load.keys());
-        let keys: Vec<Vec<u8>> = keys
-            .filter(|key| !self.world.is_slot_unreachable(Slot::of_key(key)))
-            .map(<[u8]>::to_vec)
-            .collect();
+        let reachable = keys.filter(|key| !self.world.is_slot_unreachable(Slot::of_key(key)));
+        let keys: Vec<Vec<u8>> = reachable.map(<[u8]>::to_vec).collect();
         let options =
             Options { operation_timeout: Micros::from_secs(60), ..self.plan.client_options };
         let reader = self.add_client(options, NEVER);
@@ -158,10 +152,9 @@ impl Run<'_, '_> {
             Some((record.key.as_slice(), record.answer()?.value.clone().unwrap_or_default()))
         });
         if let Some((token, missing)) = find_torn_batch(&self.records, &held.collect()) {
-            let (token, missing) =
-                (token.escape_ascii(), missing.iter().map(|it| it.escape_ascii()));
-            let missing: Vec<String> = missing.map(|key| key.to_string()).collect();
-            let detail = format!("{token} is not in {}", missing.join(", "));
+            let missing: Vec<_> =
+                missing.iter().map(|key| key.escape_ascii().to_string()).collect();
+            let detail = format!("{} is not in {}", token.escape_ascii(), missing.join(", "));
             return Err(self.failure("an atomic batch happened in part", detail));
         }
         if let Some(detail) = std::mem::take(&mut self.observations.pipelines).find_cycle() {

@@ -32,11 +32,8 @@ impl Run<'_, '_> {
             self.half_close_clients.start(&[format!("BLPOP {key} 0")], false, &mut self.world);
         let producer = self.half_close_clients.start(&[], false, &mut self.world);
         self.run_while(self.world.now() + SETTLE_TIME, |_| true)?;
-        self.half_close_clients.half_close(
-            producer,
-            &vec![format!("RPUSH {key} job"); PUSHES_PER_PRODUCER],
-            &mut self.world,
-        );
+        let commands = vec![format!("RPUSH {key} job"); PUSHES_PER_PRODUCER];
+        self.half_close_clients.half_close(producer, &commands, &mut self.world);
         self.half_close_clients.half_close(worker, &[], &mut self.world);
         let replies = self.final_replies(producer)?;
         if replies.len() != PUSHES_PER_PRODUCER {

@@ -1,4 +1,4 @@
-//! The lasting-fault phase, which replaces the random faults in a `FaultKind` run.
+//! The lasting-fault phase, which replaces the random faults if `Limits::siege` is set.
 
 use sunstar_base::{Micros, Slot, Time};
 
@@ -20,18 +20,18 @@ impl Run<'_, '_> {
             node.clock.set_wall(Time(0), 0);
         }
         self.run_until(Time(WARM_UP_TIME.0 * 2 / 3))?;
-        let mut witnesses = Vec::new();
+        let mut probes = Vec::new();
         if kind == FaultKind::Memory {
-            witnesses.push(self.add_probe(Guarantee::ExpiryCleanup, vec![b"litter".to_vec()])?);
+            probes.push(self.add_probe(Guarantee::ExpiryCleanup, vec![b"litter".to_vec()])?);
         }
         self.run_until(Time(WARM_UP_TIME.0))?;
         let keys: Vec<Vec<u8>> = self.plan.workload.keys().take(8).map(<[u8]>::to_vec).collect();
         let most = if kind == FaultKind::Clocks { Guarantee::Ttl } else { Guarantee::Availability };
         for promise in [Guarantee::Availability, Guarantee::Ttl, Guarantee::Watch, most, most, most]
         {
-            witnesses.push(self.add_probe(promise, keys.clone())?);
+            probes.push(self.add_probe(promise, keys.clone())?);
         }
-        self.plan.workload.clients += witnesses.len();
+        self.plan.workload.clients += probes.len();
         let (slots, until) =
             (keys.iter().map(|key| Slot::of_key(key)), Time(self.plan.fault_time.0));
         self.lasting_fault =
@@ -51,8 +51,8 @@ impl Run<'_, '_> {
                 );
             }
         }
-        self.plan.workload.clients -= witnesses.len();
-        for number in witnesses {
+        self.plan.workload.clients -= probes.len();
+        for number in probes {
             self.end_client(number);
         }
         self.lasting_fault = None;
@@ -70,8 +70,8 @@ impl Run<'_, '_> {
             let detail = format!("{slot}, frozen by {giver}\n{}", self.world.describe());
             return Err(self.failure("a slot is served by nobody while a fault lasts", detail));
         }
-        let mut witnesses = self.clients.values_mut().filter_map(|client| client.probe.as_mut());
-        let looked = witnesses.try_for_each(|witness| witness.check_overdue(&self.world));
+        let mut probes = self.clients.values_mut().filter_map(|client| client.probe.as_mut());
+        let looked = probes.try_for_each(|probe| probe.check_overdue(&self.world));
         looked.map_err(|(what, detail)| self.failure(what, detail))
     }
 
@@ -79,10 +79,8 @@ impl Run<'_, '_> {
     fn restore_voters(&mut self, until: Time) -> Result<(), Failure> {
         while !self.world.restore_voters() || self.world.now() < until {
             if self.world.now() > until + RESTORE_TIMEOUT {
-                return Err(self.failure(
-                    "a recovered group does not get its voters back",
-                    self.world.describe(),
-                ));
+                let detail = self.world.describe();
+                return Err(self.failure("a recovered group does not get its voters back", detail));
             }
             self.run_until(self.world.now() + Micros::from_secs(1))?;
         }
@@ -90,9 +88,9 @@ impl Run<'_, '_> {
     }
 
     fn add_probe(&mut self, promise: Guarantee, keys: Vec<Vec<u8>>) -> Result<u64, Failure> {
-        let witness = Probe::new(promise, keys, &self.world, self.random.fork());
+        let probe = Probe::new(promise, keys, &self.world, self.random.fork());
         let number = self.add_client(self.plan.client_options, NEVER);
-        self.client(number).probe = Some(witness);
+        self.client(number).probe = Some(probe);
         self.poll_client(number).map(|()| number)
     }
 }

@@ -2,10 +2,10 @@
 
 use sunstar_base::{Micros, Time};
 use sunstar_history::Operation;
+use sunstar_reactor::Reactor;
 
 use super::Run;
 use crate::lasting_fault::FaultKind;
-use crate::process::Process;
 use crate::redis::{Bank, CollectionClients, Fuzzers, PipelineChecker, RedisClient, ScriptClient};
 use crate::verdict::Failure;
 use crate::workload::LIST_PREFIX;
@@ -29,29 +29,25 @@ impl Run<'_, '_> {
         self.poll_redis_clients();
     }
 
-    pub(super) fn handle_redis(
-        &mut self,
-        number: u64,
-        happened: &ClientEvent,
-    ) -> Result<(), Failure> {
+    pub(super) fn handle_redis(&mut self, number: u64, event: &ClientEvent) -> Result<(), Failure> {
         let (world, ledger) = (&mut self.world, &mut self.observations);
-        if self.half_close_clients.handle(happened, world, ledger)
-            || self.tester.redis_clients.handle(happened, world, ledger)
+        if self.half_close_clients.handle(event, world, ledger)
+            || self.tester.redis_clients.handle(event, world, ledger)
         {
             return Ok(());
         }
         let handled = if let Some(client) = self.redis_clients.get_mut(&number) {
-            client.handle(happened, world, ledger)
+            client.handle(event, world, ledger)
         } else if let Some(scripts) = self.script_client.as_mut().filter(|it| it.id() == number) {
-            scripts.handle(happened, world, ledger)
+            scripts.handle(event, world, ledger)
         } else if self.bank.has_client(number) {
-            self.bank.handle(number, happened, world, ledger)
+            self.bank.handle(number, event, world, ledger)
         } else if self.fuzzers.has_client(number) {
-            self.fuzzers.handle(number, happened, world, ledger)
+            self.fuzzers.handle(number, event, world, ledger)
         } else if self.pipeline_checker.has_client(number) {
-            self.pipeline_checker.handle(number, happened, world, ledger)
+            self.pipeline_checker.handle(number, event, world, ledger)
         } else {
-            self.collection_clients.handle(number, happened, world, ledger)
+            self.collection_clients.handle(number, event, world, ledger)
         };
         handled.map_err(|(what, detail)| self.failure(what, detail))?;
         // Poll all clients, because one client's reply can start the check of another's cache.
@@ -64,12 +60,8 @@ impl Run<'_, '_> {
         let waits = |client: &&RedisClient| client.pending_count() > 0;
         let until = self.world.now() + REPLY_TIMEOUT;
         self.run_while(until, |run| run.redis_clients.values().any(|it| waits(&it)))?;
-        match self.redis_clients.values().find(waits) {
-            Some(client) => {
-                Err(self.failure("a Redis command gets no reply", format!("{client:?}")))
-            }
-            None => Ok(()),
-        }
+        let Some(client) = self.redis_clients.values().find(waits) else { return Ok(()) };
+        Err(self.failure("a Redis command gets no reply", format!("{client:?}")))
     }
 
     /// Checks that the gateways of a settled cluster execute every write.
@@ -84,33 +76,28 @@ impl Run<'_, '_> {
             }
         }
         self.drain_redis()?;
-        match self.records[before..].iter().find(|record| record.answer().is_none()) {
-            Some(record) => {
-                Err(self.failure("a settled cluster fails a Redis command", record.to_string()))
-            }
-            None => Ok(()),
-        }
+        let unanswered = self.records[before..].iter().find(|record| record.answer().is_none());
+        let Some(record) = unanswered else {
+            return Ok(());
+        };
+        Err(self.failure("a settled cluster fails a Redis command", record.to_string()))
     }
 
     /// Adds the collection, script and bank clients. They retry forever, so runs that lose a group omit them.
     pub(super) fn add_retrying_clients(&mut self) {
         if self.plan.gateway_config.is_some() && self.limits.siege != Some(FaultKind::Loss) {
-            self.collection_clients =
-                CollectionClients::new(&mut self.next_client, &mut self.random, &mut self.world);
-            self.script_client =
-                Some(ScriptClient::new(self.next_client, &mut self.random, &mut self.world));
-            self.next_client += 1;
+            let Self { next_client, random, world, .. } = self;
+            self.collection_clients = CollectionClients::new(next_client, random, world);
+            self.script_client = Some(ScriptClient::new(*next_client, random, world));
+            *next_client += 1;
             if self.plan.gateway_config.is_some_and(|gateways| gateways.forwards) {
-                self.pipeline_checker =
-                    PipelineChecker::new(&mut self.next_client, &mut self.random, &mut self.world);
+                self.pipeline_checker = PipelineChecker::new(next_client, random, world);
                 // With a lasting fault, avoid the other clients' slots: they must stay available, and a stuck
                 // transaction locks them.
                 let tags =
                     self.plan.workload.hot_hash_tags().filter(|_| self.limits.siege.is_none());
-                self.bank =
-                    Bank::new(&mut self.next_client, tags, &mut self.random, &mut self.world);
-                self.fuzzers =
-                    Fuzzers::new(&mut self.next_client, self.bank.key_prefixes(), &mut self.random);
+                self.bank = Bank::new(next_client, tags, random, world);
+                self.fuzzers = Fuzzers::new(next_client, self.bank.key_prefixes(), random);
             }
         }
     }
@@ -119,9 +106,7 @@ impl Run<'_, '_> {
         let until = self.world.now() + REPLY_TIMEOUT;
         self.run_while(until, |run| run.pending_retried_command().is_some())?;
         self.pending_retried_command().map_or(Ok(()), |command| {
-            let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
-            let cores = processes.flat_map(Process::cores);
-            let left: Vec<_> = cores.flat_map(|core| core.reactor.open_txns()).collect();
+            let left: Vec<_> = self.world.reactors().flat_map(Reactor::open_txns).collect();
             let detail = format!("{command}; holds and decisions: {left:?}");
             Err(self.failure("a script or a command on a collection gets no reply", detail))
         })

@@ -7,7 +7,6 @@ use sunstar_client::{Options, Reply};
 
 use super::{NEVER, ROUND_INTERVAL, Run};
 use crate::client::Client;
-use crate::process::Process;
 use crate::redis::HalfCloseClients;
 use crate::trials::{LimitTrials, Payload, Status};
 use crate::verdict::Failure;
@@ -71,19 +70,19 @@ impl Run<'_, '_> {
         let LimitTester { trials, retries, random, .. } = &mut self.tester;
         let (is_redis, tag) =
             (self.plan.gateway_config.is_some() && random.bool(), TAGS[random.usize(..2)]);
-        let mut volley = std::mem::take(retries);
-        volley.retain(|&number| !is_redis || trials.get(number).redis_commands().len() == 1);
+        let mut batch = std::mem::take(retries);
+        batch.retain(|&number| !is_redis || trials.get(number).redis_commands().len() == 1);
         for _ in 0..random.usize(1..=TRIALS_PER_BATCH_MAX) {
             let number =
                 trials.add(tag, Payload::random(&self.plan.shape, random), is_redis, random);
-            volley.push(number);
+            batch.push(number);
             retries.extend(trials.get(number).is_retryable().then_some(number));
         }
         if is_redis {
-            self.send_redis_trials(volley, Slot::of_key(tag.as_bytes()));
+            self.send_redis_trials(batch, Slot::of_key(tag.as_bytes()));
             return Ok(());
         }
-        self.send_native_trials(&volley)
+        self.send_native_trials(&batch)
     }
 
     /// Checks the outcomes of the limit tests that an active native client has sent.
@@ -92,10 +91,8 @@ impl Run<'_, '_> {
         for (number, told) in client.map(Client::take_trial_outcomes).unwrap_or_default() {
             match (number, told) {
                 (OPEN_ID, Status::Reply(Reply::Bulk(token))) => {
-                    self.tester
-                        .trials
-                        .session_token
-                        .get_or_insert(token.escape_ascii().to_string());
+                    let token = token.escape_ascii().to_string();
+                    self.tester.trials.session_token.get_or_insert(token);
                 }
                 (OPEN_ID, _) => {}
                 (_, told) => self.record_trial_outcome(number, &told)?,
@@ -153,16 +150,15 @@ impl Run<'_, '_> {
 
     /// Whether every group has a replica at a cluster version that rolls back requests which exceed a limit.
     pub(super) fn all_groups_roll_back(&self) -> bool {
-        let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
-        let cores = processes.flat_map(Process::cores);
-        let replicas: Vec<_> = cores.flat_map(|core| core.reactor.status(false).groups).collect();
+        let replicas: Vec<_> =
+            self.world.reactors().flat_map(|it| it.status(false).groups).collect();
         self.world.map().groups.iter().all(|group| {
             let mut own = replicas.iter().filter(|replica| replica.group == group.id);
             own.any(|replica| ClusterVersion(replica.version).rules().undoes_calls())
         })
     }
 
-    fn send_native_trials(&mut self, volley: &[usize]) -> Result<(), Failure> {
+    fn send_native_trials(&mut self, batch: &[usize]) -> Result<(), Failure> {
         let LimitTester { trials, random, .. } = &mut self.tester;
         let takes =
             |(_, client): &(&u64, &mut Client)| client.is_active() && !client.is_shutting_down();
@@ -172,7 +168,7 @@ impl Run<'_, '_> {
         if trials.session_token.is_none() {
             client.submit_limit_test(OPEN_ID, TAGS[0], &call_of(["SESSION", "OPEN"]), false, now);
         }
-        for &number in volley {
+        for &number in batch {
             let trial = trials.begin_attempt(number);
             client.submit_limit_test(number, &trial.key, &trial.native_request(), false, now);
         }
@@ -180,23 +176,23 @@ impl Run<'_, '_> {
     }
 
     /// Sends limit tests over RESP, usually to the slot's leader so that they also run without `--resp-forward`.
-    fn send_redis_trials(&mut self, volley: Vec<usize>, slot: Slot) {
+    fn send_redis_trials(&mut self, batch: Vec<usize>, slot: Slot) {
         let LimitTester { trials, redis_clients, open_batches, random, .. } = &mut self.tester;
         let leader = self.world.invariants.leader_of(self.world.map().group_of(slot));
         let node = leader.filter(|_| random.u8(..4) > 0).or(random.choice(self.world.members()));
         redis_clients.set_node(node.expect("a cluster has members"));
         let lines: Vec<_> =
-            volley.iter().flat_map(|&it| trials.begin_attempt(it).redis_commands()).collect();
-        open_batches.push((redis_clients.start(&lines, true, &mut self.world), volley));
+            batch.iter().flat_map(|&it| trials.begin_attempt(it).redis_commands()).collect();
+        open_batches.push((redis_clients.start(&lines, true, &mut self.world), batch));
     }
 
     fn collect_redis_trials(&mut self) -> Result<(), Failure> {
         let LimitTester { trials, redis_clients, open_batches, .. } = &mut self.tester;
         let mut heard = Vec::new();
-        open_batches.retain(|(connection, volley)| {
+        open_batches.retain(|(connection, batch)| {
             let Some(replies) = redis_clients.replies(*connection) else { return true };
             let mut replies = replies.iter();
-            for &number in volley {
+            for &number in batch {
                 let reply = replies.nth(trials.get(number).redis_commands().len() - 1);
                 heard.push((number, reply.cloned().map_or(Status::Unknown, Status::Reply)));
             }

@@ -96,11 +96,8 @@ impl LoadGenerator {
         for _ in 0..COMMANDS_PER_ROUND {
             let operation =
                 if self.random.bool() { Operation::Get } else { Operation::Increment { delta: 1 } };
-            self.client.submit(
-                key_name(self.keys + self.random.u64(..COUNTER_COUNT)),
-                operation,
-                world.now(),
-            );
+            let key = key_name(self.keys + self.random.u64(..COUNTER_COUNT));
+            self.client.submit(key, operation, world.now());
         }
         self.poll_native(world);
         self.send_pipeline(world);

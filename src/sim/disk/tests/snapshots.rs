@@ -4,11 +4,10 @@ use super::*;
 use crate::disk::snapshots::snapshots_in;
 
 /// Writes a dummy snapshot of the group at `index`, in two chunks.
-fn write_snapshot(writer: &mut Writer, number: u64, index: u64) {
+fn write_snapshot(writer: &mut Writer, snapshot: u64, index: u64) {
     for (offset, last) in [(0, false), (5_000, true)] {
         let (group, index) = (GROUP, Index(index));
-        let write =
-            SnapshotWrite { snapshot: number, group, index, offset, bytes: vec![1; 5_000], last };
+        let write = SnapshotWrite { snapshot, group, index, offset, bytes: vec![1; 5_000], last };
         writer.disk.write_snapshot(writer.now, CORE, write);
     }
 }
@@ -57,8 +56,8 @@ fn a_corrupt_snapshot_can_be_repaired() {
     let mut writer = sealed_writer(3, 1);
     let bad =
         FilePosition { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), offset: 151 };
-    let written = |writer: &mut Writer, number, index| {
-        write_snapshot(writer, number, index);
+    let written = |writer: &mut Writer, snapshot, index| {
+        write_snapshot(writer, snapshot, index);
         while writer.disk.poll(writer.now).is_some() || writer.disk.deadline().is_some() {
             writer.now = writer.now + LONG_WAIT;
         }

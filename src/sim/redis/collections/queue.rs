@@ -34,10 +34,8 @@ impl Queue {
         }
         let lost: Vec<_> = self.pushes.keys().filter(|it| !popped.contains_key(it)).collect();
         if lost.len() > self.unanswered_pops {
-            return Err((
-                "an element is lost",
-                format!("{lost:?}, by {} unanswered pops", self.unanswered_pops),
-            ));
+            let detail = format!("{lost:?}, by {} unanswered pops", self.unanswered_pops);
+            return Err(("an element is lost", detail));
         }
         let mut excuses = self.unanswered_pops - lost.len();
         for (element, own) in &popped {
