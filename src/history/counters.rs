@@ -65,7 +65,7 @@ impl<'a> Counter<'a> {
                         }
                         Some(_) => return None,
                         None if record.is_open() => {
-                            maybe_applied.push((record.invoked, (*delta).into()))
+                            maybe_applied.push((record.invoked, (*delta).into()));
                         }
                         None => {}
                     }

@@ -252,7 +252,7 @@ impl History {
         let Key { name, kind, .. } = &mut self.keys[key];
         match (*kind, new) {
             (KeyType::Unknown, _) | (KeyType::Scalar, KeyType::Register | KeyType::Counter) => {
-                *kind = new
+                *kind = new;
             }
             (_, KeyType::Unknown) | (KeyType::Register | KeyType::Counter, KeyType::Scalar) => {}
             (old, _) if old == new => {}

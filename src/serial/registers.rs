@@ -22,7 +22,7 @@ pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mu
         let Some(item) = read.observed.map(to_index) else { continue };
         match accesses.origins[item] {
             Origin::OneWriter { access, .. } if access == index => {
-                read.report_future_read(findings)
+                read.report_future_read(findings);
             }
             Origin::OneWriter { access, .. } => {
                 accesses.is_committed[accesses.all[access].transaction] = true;

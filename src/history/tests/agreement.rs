@@ -31,11 +31,8 @@ fn generated_histories_pass_all_checks() {
     for seed in 0..3_000 {
         let records = generate(&random_params(seed));
         for finding in run_checks(&records) {
-            assert!(
-                finding.contradictions.is_empty(),
-                "seed {seed}: {finding}\n{}",
-                render(&records)
-            );
+            let passes = finding.contradictions.is_empty();
+            assert!(passes, "seed {seed}: {finding}\n{}", render(&records));
             if finding.undecided > 0 {
                 undecided.push((seed, finding.name));
             }
@@ -125,13 +122,10 @@ fn swapped_log_positions_are_detected() {
         // Swap the log positions of two commands that did not overlap in time.
         let first = answered[random.usize(..answered.len() / 2)];
         let second = answered[answered.len() - 1];
-        if !records[first].precedes(&records[second])
-            || same_rank(&records[first], &records[second])
-        {
+        let [one, other] = [first, second].map(|at| records[at].answer().expect("answered").place);
+        if !records[first].precedes(&records[second]) || one.index == other.index {
             continue;
         }
-        let place = |record: &Record| record.answer().expect("answered").place;
-        let (one, other) = (place(&records[first]), place(&records[second]));
         answer_mut(&mut records[first]).place = other;
         answer_mut(&mut records[second]).place = one;
         changed += 1;
@@ -139,11 +133,6 @@ fn swapped_log_positions_are_detected() {
     }
     assert!(changed > 1_000);
     assert_eq!(changed, found);
-}
-
-fn same_rank(one: &Record, other: &Record) -> bool {
-    let index = |record: &Record| record.answer().expect("answered").place.index;
-    index(one) == index(other)
 }
 
 /// Compares the search and the replay with brute force, on histories of a few commands.

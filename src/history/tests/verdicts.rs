@@ -27,8 +27,7 @@ fn rejects(text: &str, expected: &[&str]) {
 
 #[test]
 fn a_sequential_history_is_valid() {
-    assert_valid(
-        "
+    let history = "
         1 0..1 get k -> not_found @0
         1 2..3 put k x -> ok @1.0
         2 4..5 append k yz -> ok 3 @1.1
@@ -39,8 +38,8 @@ fn a_sequential_history_is_valid() {
         1 12..13 add k 5 -> ok 5 @4.0
         1 14..15 append k x -> ok 2 @5.0
         1 16..17 add k 5 -> not_a_number @6.0
-    ",
-    );
+    ";
+    assert_valid(history);
 }
 
 #[test]
@@ -75,33 +74,30 @@ fn answers_without_log_positions_are_still_searched() {
 
 #[test]
 fn concurrent_commands_may_run_in_either_order() {
-    assert_valid(
-        "
+    let history = "
         1 0..10 put k a -> ok @2.0
         2 0..10 put k b -> ok @1.0
         3 0..10 get k -> ok b @1
         3 20..30 get k -> ok a @2
-    ",
-    );
+    ";
+    assert_valid(history);
     // Commands whose end and start times are equal count as concurrent.
-    assert_valid(
-        "
+    let history = "
         1 0..10 put k a -> ok @2.0
         2 10..20 put k b -> ok @1.0
-    ",
-    );
+    ";
+    assert_valid(history);
 }
 
 #[test]
 fn a_put_of_the_current_value_may_take_effect_later() {
-    assert_valid(
-        "
+    let history = "
         1 0..1 put k a -> ok @1.0
         2 2..9 put k a -> ok @3.0
         3 2..9 put k b -> ok @2.0
         1 20..21 get k -> ok a @3
-    ",
-    );
+    ";
+    assert_valid(history);
 }
 
 #[test]
@@ -117,62 +113,50 @@ fn a_stale_read_is_wrong() {
 
 #[test]
 fn a_read_from_the_future_is_wrong() {
-    rejects(
-        "
+    let history = "
         2 0..1 get k -> ok a @1
         1 2..3 put k a -> ok @1.0
-    ",
-        &["order", "search"],
-    );
-    rejects(
-        "
+    ";
+    rejects(history, &["order", "search"]);
+    let history = "
         2 0..1 get k -> ok a; @1
         1 2..3 append k a; -> unknown
-    ",
-        &["replay", "search", "appends"],
-    );
+    ";
+    rejects(history, &["replay", "search", "appends"]);
 }
 
 #[test]
 fn non_monotonic_reads_are_wrong() {
-    rejects(
-        "
+    let history = "
         1 0..9 put k a -> ok @1.0
         2 1..2 get k -> ok a @1
         3 3..4 get k -> not_found @0
-    ",
-        &["order", "search"],
-    );
+    ";
+    rejects(history, &["order", "search"]);
 }
 
 #[test]
 fn a_lost_write_is_wrong() {
-    rejects(
-        "
+    let history = "
         1 0..1 put k a -> ok @1.0
         2 2..3 get k -> not_found @1
-    ",
-        &["replay", "search"],
-    );
-    rejects(
-        "
+    ";
+    rejects(history, &["replay", "search"]);
+    let history = "
         1 0..1 append k a; -> ok 2 @1.0
         1 2..3 append k b; -> ok 2 @2.0
         2 4..5 get k -> ok b; @2
-    ",
-        &["replay", "search", "appends"],
-    );
+    ";
+    rejects(history, &["replay", "search", "appends"]);
 }
 
 #[test]
 fn a_double_append_is_wrong() {
-    rejects(
-        "
+    let history = "
         1 0..1 append k a; -> ok 2 @1.0
         2 2..3 get k -> ok a;a; @2
-    ",
-        &["replay", "search", "appends"],
-    );
+    ";
+    rejects(history, &["replay", "search", "appends"]);
 }
 
 #[test]
@@ -184,34 +168,29 @@ fn writes_against_the_order_of_time_are_wrong() {
     ";
     rejects(reversed, &["order", "search", "appends"]);
     // The reversed order is also detected across different keys of a group.
-    rejects(
-        "
+    let history = "
         1 0..1 put k a -> ok @2.0
         2 2..3 put l b -> ok @1.0
-    ",
-        &["order"],
-    );
+    ";
+    rejects(history, &["order"]);
 }
 
 #[test]
 fn two_writes_at_one_log_position_are_wrong() {
-    rejects(
-        "
+    let history = "
         1 0..9 put k a -> ok @1.0
         2 0..9 put l b -> ok @1.0
-    ",
-        &["order"],
-    );
+    ";
+    rejects(history, &["order"]);
 }
 
 #[test]
 fn two_writes_under_one_sequence_are_wrong() {
-    let mut records = parse_history(
-        "
+    let history = "
         1 0..1 put k a -> ok @1.0
         1 2..3 put k b -> ok @2.0
-    ",
-    );
+    ";
+    let mut records = parse_history(history);
     for record in &mut records {
         record.session = SessionId(9);
         record.sequence = Sequence(4);
@@ -237,125 +216,103 @@ fn an_unknown_write_may_run_early_late_or_never() {
 
 #[test]
 fn an_unknown_write_happens_once() {
-    rejects(
-        "
+    let history = "
         2 0..9 append k a; -> unknown
         3 4..5 get k -> ok a; @1
         3 6..7 get k -> ok a;a; @2
-    ",
-        &["replay", "search", "appends"],
-    );
-    rejects(
-        "
+    ";
+    rejects(history, &["replay", "search", "appends"]);
+    let history = "
         1 0..1 put k x -> ok @1.0
         2 0..9 put k a -> unknown
         3 4..5 get k -> ok a @3
         3 6..7 put k x -> ok @4.0
         3 8..9 get k -> ok a @6
-    ",
-        &["replay", "search"],
-    );
-    rejects(
-        "
+    ";
+    rejects(history, &["replay", "search"]);
+    let history = "
         2 0..9 add k 1 -> unknown
         3 4..5 add k 1 -> ok 2 @3.0
         3 6..7 add k 1 -> ok 4 @5.0
-    ",
-        &["replay", "search", "counters"],
-    );
+    ";
+    rejects(history, &["replay", "search", "counters"]);
 }
 
 #[test]
 fn an_observed_unknown_write_does_not_vanish() {
-    rejects(
-        "
+    let history = "
         1 0..1 put k x -> ok @1.0
         2 2..9 put k a -> unknown
         3 4..5 get k -> ok a @3
         3 6..7 get k -> ok x @4
-    ",
-        &["replay", "search"],
-    );
+    ";
+    rejects(history, &["replay", "search"]);
 }
 
 #[test]
 fn an_unknown_write_does_not_happen_before_it_begins() {
-    rejects(
-        "
+    let history = "
         1 0..1 get k -> ok a @3
         2 2..9 put k a -> unknown
-    ",
-        &["replay", "search"],
-    );
+    ";
+    rejects(history, &["replay", "search"]);
 }
 
 #[test]
 fn no_write_fits_between_adjacent_log_positions() {
     // Entry 1 has no room for the unknown write between its two commands.
-    rejects(
-        "
+    let history = "
         1 0..9 put k a -> ok @1.0
         3 0..9 append k c -> ok 1 @1.1
         2 0..9 delete k -> unknown
-    ",
-        &["replay"],
-    );
-    assert_valid(
-        "
+    ";
+    rejects(history, &["replay"]);
+    let history = "
         1 0..9 put k a -> ok @1.0
         3 0..9 append k c -> ok 1 @1.2
         2 0..9 delete k -> unknown
-    ",
-    );
+    ";
+    assert_valid(history);
 }
 
 #[test]
 fn a_rejected_write_is_never_visible() {
-    rejects(
-        "
+    let history = "
         1 0..1 append k a; -> rejected
         2 2..3 get k -> ok a; @1
-    ",
-        &["replay", "search", "appends"],
-    );
+    ";
+    rejects(history, &["replay", "search", "appends"]);
 }
 
 #[test]
 fn an_error_status_must_match_the_value() {
-    rejects(
-        "
+    let history = "
         1 0..1 put k 7 -> ok @1.0
         1 2..3 add k 1 -> not_a_number @2.0
-    ",
-        &["replay", "search"],
-    );
+    ";
+    rejects(history, &["replay", "search"]);
 }
 
 #[test]
 fn a_counter_counts_each_increment_once() {
-    assert_valid(
-        "
+    let history = "
         1 0..9 add k 2 -> ok 2 @1.0
         2 0..9 add k 3 -> ok 5 @2.0
         3 0..9 add k 4 -> unknown
         1 20..21 get k -> ok 9 @3
-    ",
-    );
-    rejects(
-        "
+    ";
+    assert_valid(history);
+    let history = "
         1 0..1 add k 2 -> ok 2 @1.0
         2 2..3 add k 3 -> ok 8 @2.0
-    ",
-        &["replay", "search", "counters"],
-    );
-    rejects(
-        "
+    ";
+    rejects(history, &["replay", "search", "counters"]);
+    let history = "
         1 0..9 add k 2 -> ok 2 @1.0
         2 0..9 add k 2 -> ok 2 @2.0
         3 0..9 add k 4 -> unknown
-    ",
-        &["replay", "search", "counters"],
-    );
+    ";
+    rejects(history, &["replay", "search", "counters"]);
 }
 
 #[test]
@@ -394,12 +351,11 @@ fn unobserved_unknown_writes_are_not_searched() {
 
 #[test]
 fn a_contradiction_names_its_records() {
-    let findings = check(&parse_history(
-        "
+    let history = "
         1 0..1 put k a -> ok @1.0
         2 2..3 get k -> not_found @1
-    ",
-    ));
+    ";
+    let findings = check(&parse_history(history));
     let expected = "replay           1 answers, 1 contradictions
   the last command finds \"a\" behind the one before it and should have said ok:
     client 1 [0..1] put \"a\" to \"k\" -> ok at g1:1.0
@@ -415,12 +371,11 @@ fn a_contradiction_names_its_records() {
 
 #[test]
 fn a_search_that_gives_up_has_failed() {
-    let records = parse_history(
-        "
+    let history = "
         1 0..9 put k a -> ok @1.0
         2 0..9 put k b -> ok @2.0
-    ",
-    );
+    ";
+    let records = parse_history(history);
     let keys = RecordsByKey::from_records(&records);
     let finding = check_search(&keys, 1);
     assert!(!finding.is_clean() && finding.contradictions.is_empty());
@@ -446,12 +401,10 @@ fn a_key_is_checked_across_a_move_between_groups() {
     assert_eq!(found("c"), (vec![], 5), "the replay says nothing of it");
     assert_eq!(found("a"), (vec!["search"], 5), "what was there before it left is old");
     // Log positions are compared only within one group.
-    rejects(
-        "
+    let history = "
         1 0..1 put k a -> ok @g2:7.0
         1 2..3 put k b -> ok @3.0
         1 4..5 put k c -> ok @g2:6.0
-    ",
-        &["order"],
-    );
+    ";
+    rejects(history, &["order"]);
 }
