@@ -150,12 +150,8 @@ impl<A> Editor<A> {
             && !guard.users().is_stored
             && guard.login_policy().first_password.is_some()
         {
-            self.push(
-                None,
-                "the first password".to_owned(),
-                Edit::Set(DEFAULT_USER.to_vec(), Vec::new()),
-                now,
-            );
+            let edit = Edit::Set(DEFAULT_USER.to_vec(), Vec::new());
+            self.push(None, "the first password".to_owned(), edit, now);
         }
     }
 
@@ -163,13 +159,8 @@ impl<A> Editor<A> {
         let last_error =
             "this node reaches no majority, or waited for an earlier change".to_owned();
         let stage = EditStage::Waiting { not_before: now, last_error };
-        self.queue.push_back(EditJob {
-            requester,
-            author,
-            edit,
-            deadline: now + EDIT_TIMEOUT,
-            stage,
-        });
+        let deadline = now + EDIT_TIMEOUT;
+        self.queue.push_back(EditJob { requester, author, edit, deadline, stage });
     }
 }
 

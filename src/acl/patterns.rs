@@ -130,10 +130,8 @@ mod tests {
             patterns.build_index();
             for name in (0..20).map(|_| word(b"aabb*")) {
                 let fits = given.iter().any(|pattern| glob::matches(pattern, &name));
-                assert_eq!(
-                    patterns.matches(&name, KeyAccess::READ, &mut Budget::default()),
-                    Some(fits)
-                );
+                let found = patterns.matches(&name, KeyAccess::READ, &mut Budget::default());
+                assert_eq!(found, Some(fits));
                 assert_eq!(patterns.contains(&name, KeyAccess::READ), given.contains(&name));
                 assert!(!patterns.contains(&name, KeyAccess::WRITE));
             }

@@ -16,45 +16,41 @@ fn ip(last: u8) -> IpAddr {
     [10, 0, 0, last].into()
 }
 
+fn read(key: &str) -> Need<'_> {
+    Need::Key(key.as_bytes(), KeyAccess::READ)
+}
+
 fn setuser(line: &str) -> Edit {
     let mut words = line.split(' ').map(Vec::from);
     Edit::Set(words.next().unwrap(), words.collect())
 }
 
-fn apply_edit(guard: &mut Acl, edit: &Edit) {
-    let (bytes, _) = guard.users().apply(edit, COMMAND_LOOKUP, [7; 32]).unwrap();
-    guard.update(&UserTable { version: guard.users().version() + 1, bytes }, Current);
+fn apply_edit(acl: &mut Acl, edit: &Edit) {
+    let (bytes, _) = acl.users().apply(edit, COMMAND_LOOKUP, [7; 32]).unwrap();
+    acl.update(&UserTable { version: acl.users().version() + 1, bytes }, Current);
 }
 
 fn acl_with(lines: &[&str]) -> Acl {
-    let mut guard = Acl::new(LoginPolicy::default(), Current);
+    let mut acl = Acl::new(LoginPolicy::default(), Current);
     for line in lines {
-        apply_edit(&mut guard, &setuser(line));
+        apply_edit(&mut acl, &setuser(line));
     }
-    guard
+    acl
 }
 
 #[test]
 fn one_selector_must_permit_the_command_and_all_keys() {
-    let guard = acl_with(&["u +@write -del %R~a* %W~b* (+copy ~c)"]);
+    let acl = acl_with(&["u +@write -del %R~a* %W~b* (+copy ~c)"]);
+    let write = |key: &'static str| Need::Key(key.as_bytes(), KeyAccess::WRITE);
     let check = |command, from: &'static str, to: &'static str| {
-        let demand = CommandRequest::by_name(Id::command(command));
-        let keys = [
-            Need::Key(from.as_bytes(), KeyAccess::READ),
-            Need::Key(to.as_bytes(), KeyAccess::WRITE),
-        ];
-        guard.users().get(b"u").unwrap().authorize(demand, &keys.into_iter())
+        let request = CommandRequest::by_name(Id::command(command));
+        let keys = [read(from), write(to)];
+        acl.users().get(b"u").unwrap().authorize(request, &keys.into_iter())
     };
     assert_eq!((check(Id::COPY, "a1", "b1"), check(Id::COPY, "c", "c")), (Ok(()), Ok(())));
     assert_eq!(check(Id::DEL, "a1", "b1"), Err(Denial::Command));
-    assert_eq!(
-        check(Id::COPY, "b1", "a1"),
-        Err(Denial::Unmet(0, Need::Key(b"b1", KeyAccess::READ)))
-    );
-    assert_eq!(
-        check(Id::COPY, "c", "b1"),
-        Err(Denial::Unmet(1, Need::Key(b"b1", KeyAccess::WRITE)))
-    );
+    assert_eq!(check(Id::COPY, "b1", "a1"), Err(Denial::Unmet(0, read("b1"))));
+    assert_eq!(check(Id::COPY, "c", "b1"), Err(Denial::Unmet(1, write("b1"))));
 }
 
 #[test]
@@ -70,69 +66,66 @@ fn the_table_has_the_documented_bytes() {
 
 #[test]
 fn a_table_that_cannot_be_read_lets_nobody_in() {
-    let mut guard = acl_with(&[]);
-    guard.update(&UserTable { version: 1, bytes: vec![1] }, Current);
-    assert_eq!(guard.handshake(None, ip(1), NOW).err(), Some(LoginError::Outdated));
+    let mut acl = acl_with(&[]);
+    acl.update(&UserTable { version: 1, bytes: vec![1] }, Current);
+    assert_eq!(acl.handshake(None, ip(1), NOW).err(), Some(LoginError::Outdated));
 }
 
 #[test]
 fn a_login_outlives_its_password_but_not_its_user() {
-    let mut guard = acl_with(&["u on >old ~* +@all"]);
-    let login = guard.log_in((b"u", b"old"), ip(1), NOW).unwrap();
-    apply_edit(&mut guard, &setuser("u <old >new -get"));
-    assert!(login.is_unrestricted() && !guard.refresh(&login).unwrap().is_unrestricted());
-    apply_edit(&mut guard, &Edit::Delete(vec![b"u".to_vec()]));
-    apply_edit(&mut guard, &setuser("u on >old"));
-    assert!(guard.refresh(&login).is_none());
+    let mut acl = acl_with(&["u on >old ~* +@all"]);
+    let login = acl.log_in((b"u", b"old"), ip(1), NOW).unwrap();
+    apply_edit(&mut acl, &setuser("u <old >new -get"));
+    assert!(login.is_unrestricted() && !acl.refresh(&login).unwrap().is_unrestricted());
+    apply_edit(&mut acl, &Edit::Delete(vec![b"u".to_vec()]));
+    apply_edit(&mut acl, &setuser("u on >old"));
+    assert!(acl.refresh(&login).is_none());
 }
 
 #[test]
 fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
-    let mut guard = acl_with(&[]);
-    let earlier = guard.anonymous_login().unwrap();
-    guard.update(&UserTable::default(), Unconfirmed);
-    let later = guard.anonymous_login().unwrap();
-    apply_edit(&mut guard, &setuser("default >secret"));
-    assert!(guard.refresh(&earlier).is_some() && guard.refresh(&later).is_none());
+    let mut acl = acl_with(&[]);
+    let earlier = acl.anonymous_login().unwrap();
+    acl.update(&UserTable::default(), Unconfirmed);
+    let later = acl.anonymous_login().unwrap();
+    apply_edit(&mut acl, &setuser("default >secret"));
+    assert!(acl.refresh(&earlier).is_some() && acl.refresh(&later).is_none());
 }
 
 #[test]
 fn the_node_key_of_an_open_cluster_ends_with_the_first_edit() {
-    let (open, mut guard) = (acl_with(&[]), acl_with(&[]));
-    let login = guard.log_in(open.node_credentials(), ip(1), NOW).unwrap();
-    apply_edit(&mut guard, &setuser("default >secret"));
-    assert!(guard.refresh(&login).is_none());
-    assert_eq!(guard.log_in(open.node_credentials(), ip(1), NOW).err(), Some(LoginError::Invalid));
+    let (open, mut acl) = (acl_with(&[]), acl_with(&[]));
+    let login = acl.log_in(open.node_credentials(), ip(1), NOW).unwrap();
+    apply_edit(&mut acl, &setuser("default >secret"));
+    assert!(acl.refresh(&login).is_none());
+    assert_eq!(acl.log_in(open.node_credentials(), ip(1), NOW).err(), Some(LoginError::Invalid));
 }
 
 #[test]
 fn guessing_is_slowed_for_one_address_and_user() {
-    let mut guard = acl_with(&["u on >right", "v on >right"]);
+    let mut acl = acl_with(&["u on >right", "v on >right"]);
     let attempts =
-        (0..10_000).map(|millis| guard.log_in((b"u", b"wrong"), ip(1), Time(millis * 1_000)).err());
+        (0..10_000).map(|millis| acl.log_in((b"u", b"wrong"), ip(1), Time(millis * 1_000)).err());
     assert_eq!(attempts.filter(|&error| error == Some(LoginError::Invalid)).count(), 110);
-    let mut attempt = |name, from, at| guard.log_in((name, b"right"), ip(from), Time(at)).err();
+    let mut attempt = |name, from, at| acl.log_in((name, b"right"), ip(from), Time(at)).err();
     assert_eq!(attempt(b"u", 1, 9_999_000), Some(LoginError::Throttled));
-    assert_eq!(
-        [attempt(b"u", 2, 9_999_000), attempt(b"v", 1, 9_999_000), attempt(b"u", 1, 10_100_000)],
-        [None; 3]
-    );
+    assert_eq!(attempt(b"u", 2, 9_999_000), None);
+    assert_eq!(attempt(b"v", 1, 9_999_000), None);
+    assert_eq!(attempt(b"u", 1, 10_100_000), None);
 }
 
 #[test]
 fn protected_mode_ends_with_a_password() {
-    let mut guard =
-        Acl::new(LoginPolicy { protected_mode: true, ..LoginPolicy::default() }, Current);
-    assert!(guard.blocks_ip(ip(1)) && !guard.blocks_ip("::ffff:127.0.0.1".parse().unwrap()));
-    apply_edit(&mut guard, &setuser("default >secret"));
-    assert!(guard.handshake(Some((DEFAULT_USER, b"secret")), ip(1), NOW).is_ok());
+    let mut acl = Acl::new(LoginPolicy { protected_mode: true, ..LoginPolicy::default() }, Current);
+    assert!(acl.blocks_ip(ip(1)) && !acl.blocks_ip("::ffff:127.0.0.1".parse().unwrap()));
+    apply_edit(&mut acl, &setuser("default >secret"));
+    assert!(acl.handshake(Some((DEFAULT_USER, b"secret")), ip(1), NOW).is_ok());
 }
 
 #[test]
 fn a_session_number_serves_one_user_in_one_group() {
-    let guard = acl_with(&["u", "v"]);
-    let [own, other] =
-        [b"u", b"v"].map(|name| guard.session_cipher(guard.users().get(name).unwrap()));
+    let acl = acl_with(&["u", "v"]);
+    let [own, other] = [b"u", b"v"].map(|name| acl.session_cipher(acl.users().get(name).unwrap()));
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..100 {
         let session = SessionId(random.u64(..1 << 32));
@@ -149,21 +142,21 @@ fn a_session_number_serves_one_user_in_one_group() {
 
 #[test]
 fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
-    let (mut guard, mut editor) = (acl_with(&[]), Editor::new(COMMAND_LOOKUP, [7; 32]));
+    let (mut acl, mut editor) = (acl_with(&[]), Editor::new(COMMAND_LOOKUP, [7; 32]));
     editor.enqueue((), String::new(), setuser("loser"), NOW);
-    assert!(matches!(editor.poll(&guard, NOW), Some(EditorOutput::Propose(1, _))));
+    assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::Propose(1, _))));
     editor.handle_result(1, Err("too late".to_owned()), NOW);
     let later = NOW + Micros::from_secs(1);
-    guard.update(&UserTable::default(), Outdated);
-    assert_eq!(editor.poll(&guard, later), None);
-    apply_edit(&mut guard, &setuser("winner"));
-    let Some(EditorOutput::Propose(2, table)) = editor.poll(&guard, later) else {
+    acl.update(&UserTable::default(), Outdated);
+    assert_eq!(editor.poll(&acl, later), None);
+    apply_edit(&mut acl, &setuser("winner"));
+    let Some(EditorOutput::Propose(2, table)) = editor.poll(&acl, later) else {
         panic!("no retry")
     };
     assert_eq!((table.version, Users::decode(2, &table.bytes).unwrap().iter().len()), (2, 3));
     editor.handle_result(1, Ok(()), later);
-    assert_eq!(editor.poll(&guard, later), None, "the answer to another attempt");
-    let Some(EditorOutput::Answer((), Err(error))) = editor.poll(&guard, Time(9_000_000)) else {
+    assert_eq!(editor.poll(&acl, later), None, "the answer to another attempt");
+    let Some(EditorOutput::Answer((), Err(error))) = editor.poll(&acl, Time(9_000_000)) else {
         panic!("no end")
     };
     assert!(error.starts_with("UNCERTAIN"), "{error}");
@@ -176,12 +169,12 @@ fn automatic_settings_do_not_override_stored_ones() {
         settings.set("hz", value);
         settings
     };
-    let (mut guard, mut editor) = (acl_with(&[]), Editor::<()>::new(COMMAND_LOOKUP, [7; 32]));
-    editor.auto_store_settings(setting("1"), &guard, NOW);
-    assert!(matches!(editor.poll(&guard, NOW), Some(EditorOutput::Propose(1, _))));
+    let (mut acl, mut editor) = (acl_with(&[]), Editor::<()>::new(COMMAND_LOOKUP, [7; 32]));
+    editor.auto_store_settings(setting("1"), &acl, NOW);
+    assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::Propose(1, _))));
     editor.handle_result(1, Err("too late".to_owned()), NOW);
-    apply_edit(&mut guard, &Edit::Configure(setting("2")));
-    assert_eq!(editor.poll(&guard, NOW + Micros::from_secs(1)), None);
+    apply_edit(&mut acl, &Edit::Configure(setting("2")));
+    assert_eq!(editor.poll(&acl, NOW + Micros::from_secs(1)), None);
 }
 
 #[test]
@@ -203,19 +196,17 @@ fn errors_name_limits_but_never_passwords() {
     assert!(error(&"n".repeat(1_025)).contains("1024 bytes"));
     assert!(error(&format!("u{}", " ~k".repeat(4_097))).contains("4096 rules"));
     assert!(error(&format!("u ~{}", "k".repeat(1 << 20))).contains("delete some"));
-    assert_eq!(
-        setuser("u on >secret +get").without_passwords(),
-        "acl setuser u on >(redacted) +get"
-    );
+    let redacted = setuser("u on >secret +get").without_passwords();
+    assert_eq!(redacted, "acl setuser u on >(redacted) +get");
 }
 
 #[test]
 fn rules_replace_and_merge_with_earlier_ones() {
-    let guard = acl_with(&[
+    let acl = acl_with(&[
         "u >b >a >b >c %R~x ~y &m &n &m +get +select|0 +set -get +@read",
         "u <b >b %W~x %R~y &m +select|1 -select +select|2 +set (~z ~z +get -get)",
     ]);
-    let user = guard.users().get(b"u").unwrap();
+    let user = acl.users().get(b"u").unwrap();
     assert!(user.passwords() == [b"a", b"c", b"b"].map(|it| Digest::new(it)));
     let line = String::from_utf8(user.to_line()).unwrap();
     let rules = " ~x ~y resetchannels &m &n -@all -get +@read -select +select|2 +set (~z resetchannels -@all -get)";
@@ -233,18 +224,15 @@ fn a_user_with_very_many_rules_is_read_and_checked() {
     user.apply(&rules.chain(["+mget".to_owned()]).collect::<Vec<_>>(), None).unwrap();
     assert_eq!(user.to_rules().len(), 200_005);
     let keys: Vec<_> = names.iter().map(|name| format!("{name}:key")).collect();
-    let demand = CommandRequest::by_name(Id::MGET.command());
-    assert_eq!(
-        user.authorize(demand, &keys.iter().map(|key| Need::Key(key.as_bytes(), KeyAccess::READ))),
-        Ok(())
-    );
+    let request = CommandRequest::by_name(Id::MGET.command());
+    assert_eq!(user.authorize(request, &keys.iter().map(|key| read(key))), Ok(()));
     assert!(names.iter().all(|name| user.permits_channel(Need::Channels(name.as_bytes()))));
 }
 
 #[test]
 fn an_edit_of_one_user_leaves_the_logins_of_others_alone() {
-    let mut guard = acl_with(&["u on >pw", "v on >pw"]);
-    let logins = [b"u", b"v"].map(|name| guard.log_in((name, b"pw"), ip(1), NOW).unwrap());
-    apply_edit(&mut guard, &setuser("v ~k"));
-    assert_eq!(logins.map(|it| guard.refresh(&it).unwrap().is_unchanged_since(&it)), [true, false]);
+    let mut acl = acl_with(&["u on >pw", "v on >pw"]);
+    let logins = [b"u", b"v"].map(|name| acl.log_in((name, b"pw"), ip(1), NOW).unwrap());
+    apply_edit(&mut acl, &setuser("v ~k"));
+    assert_eq!(logins.map(|it| acl.refresh(&it).unwrap().is_unchanged_since(&it)), [true, false]);
 }

@@ -90,13 +90,8 @@ impl Users {
             users.insert(name.to_vec(), Rc::new(user));
         }
         let node_key = Digest(key.try_into().ok()?);
-        users.contains_key(DEFAULT_USER).then_some(Self {
-            version,
-            is_stored: true,
-            node_key,
-            by_name: users,
-            settings,
-        })
+        let table = Self { version, is_stored: true, node_key, by_name: users, settings };
+        table.by_name.contains_key(DEFAULT_USER).then_some(table)
     }
 
     /// Reuses the `Rc`s of unchanged users from `earlier`, so that pointer equality shows that they are unchanged.
@@ -163,7 +158,7 @@ impl Users {
     pub fn apply(
         &self,
         edit: &Edit,
-        catalogue: LookupFn,
+        lookup: LookupFn,
         random: [u8; 32],
     ) -> Result<(Vec<u8>, usize), String> {
         let mut next = Self { version: self.version + 1, ..self.clone() };
@@ -176,7 +171,7 @@ impl Users {
             (next.is_stored, next.node_key) = (true, Digest(random));
         }
         let deleted = match edit {
-            Edit::Set(name, rules) => next.upsert(name, rules, catalogue).map(|()| 0)?,
+            Edit::Set(name, rules) => next.upsert(name, rules, lookup).map(|()| 0)?,
             Edit::Delete(names) if names.iter().any(|name| name == DEFAULT_USER) => {
                 return Err("ERR The 'default' user cannot be removed".to_owned());
             }
@@ -186,7 +181,7 @@ impl Users {
             Edit::Configure(changes) | Edit::NoPassword(changes) => {
                 changes.iter().for_each(|(name, value)| next.settings.set(name, value));
                 if changes_users {
-                    next.upsert(DEFAULT_USER, &[b"nopass".to_vec()], catalogue)?;
+                    next.upsert(DEFAULT_USER, &[b"nopass".to_vec()], lookup)?;
                 }
                 0
             }
@@ -209,12 +204,7 @@ impl Users {
         Ok((bytes, deleted))
     }
 
-    fn upsert(
-        &mut self,
-        name: &[u8],
-        rules: &[Vec<u8>],
-        catalogue: LookupFn,
-    ) -> Result<(), String> {
+    fn upsert(&mut self, name: &[u8], rules: &[Vec<u8>], lookup: LookupFn) -> Result<(), String> {
         if has_spaces(name) {
             return Err("ERR Usernames can't contain spaces or null characters".to_owned());
         }
@@ -228,7 +218,7 @@ impl Users {
         if self.settings.get(PUBSUB_DEFAULT_SETTING) == Some("allchannels") {
             rules = with_all_channels(rules, self.get(name).is_none());
         }
-        user.apply(&rules, Some(catalogue)).map_err(|(rule, cause)| {
+        user.apply(&rules, Some(lookup)).map_err(|(rule, cause)| {
             format!(
                 "ERR Error in ACL SETUSER modifier '{}': {cause}",
                 String::from_utf8_lossy(rule)
@@ -257,7 +247,7 @@ fn with_all_channels(rules: Vec<Vec<u8>>, is_new_user: bool) -> Vec<Vec<u8>> {
         match rule.strip_prefix(b"(") {
             Some(rest) => all.push([b"(", ALL_CHANNELS, b" ", rest].concat()),
             None if rule.eq_ignore_ascii_case(b"reset") => {
-                all.extend([rule, ALL_CHANNELS.to_vec()])
+                all.extend([rule, ALL_CHANNELS.to_vec()]);
             }
             None => all.push(rule),
         }

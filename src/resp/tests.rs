@@ -28,6 +28,8 @@ use sunstar_placement::{NodeInfo, ShardMap};
 
 use super::{Gateway, Message, NodeStats, NodeView, Output, READ_AHEAD_MAX, Settings, View};
 
+const MIB: usize = 1 << 20;
+
 /// A gateway on node 1 of three, with three groups.
 struct Harness {
     gateway: Gateway,
@@ -65,6 +67,19 @@ fn test_view(leader: impl Fn(u32) -> Option<u64>) -> View {
         nodes: (1..=3).map(|id| (NodeId(id), node(id))).collect(),
         stats: NodeStats::default(),
     }
+}
+
+/// Returns a view in which node `n` leads group `n`.
+fn spread_view() -> View {
+    test_view(|group| Some(group.into()))
+}
+
+fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+fn encode(words: &[&str]) -> String {
+    format!("*{}\r\n", words.len()) + &words.iter().copied().map(bulk).collect::<String>()
 }
 
 impl Harness {
@@ -111,9 +126,14 @@ impl Harness {
 
     /// Returns a gateway on a cluster without faults, and one connected client.
     fn with_client() -> (Self, ConnectionId) {
-        let mut door = Self::new(Faults::default());
-        let client = door.connect(1);
+        let (door, [client]) = Self::with_clients();
         (door, client)
+    }
+
+    fn with_clients<const N: usize>() -> (Self, [ConnectionId; N]) {
+        let mut door = Self::new(Faults::default());
+        let clients = std::array::from_fn(|index| door.connect(index as u64 + 1));
+        (door, clients)
     }
 
     fn connect(&mut self, client: u64) -> ConnectionId {
@@ -139,6 +159,32 @@ impl Harness {
         self.take_replies(client)
     }
 
+    #[track_caller]
+    fn check_prefix(&mut self, client: ConnectionId, text: &str, prefix: &str) {
+        let reply = self.send(client, text);
+        assert!(reply.starts_with(prefix), "{text:.99}: {reply:.999}");
+    }
+
+    #[track_caller]
+    fn check_contains(&mut self, client: ConnectionId, text: &str, part: &str) {
+        let reply = self.send(client, text);
+        assert!(reply.contains(part), "{text:.99}: {reply}");
+    }
+
+    /// Sends `command` with the arguments of each case, and checks the exact reply, given without its last CRLF.
+    #[track_caller]
+    fn check_subcommands(&mut self, client: ConnectionId, command: &str, cases: &[(&str, &str)]) {
+        for (args, expected) in cases {
+            let reply = self.send(client, &format!("{command} {args}\r\n"));
+            assert_eq!(reply, format!("{expected}\r\n"), "{args}");
+        }
+    }
+
+    fn tick_after(&mut self, span: Micros) {
+        self.now = self.now + span;
+        self.gateway.tick(self.now);
+    }
+
     fn take_replies(&mut self, client: ConnectionId) -> String {
         let bytes = self.sent.remove(&client).unwrap_or_default();
         String::from_utf8(bytes).expect("text")
@@ -151,8 +197,7 @@ impl Harness {
             if !self.gateway.is_busy() || self.is_partitioned {
                 return;
             }
-            self.now = self.now + Micros::from_millis(10);
-            self.gateway.tick(self.now);
+            self.tick_after(Micros::from_millis(10));
         }
         panic!("something is under way for ever");
     }
@@ -174,7 +219,7 @@ impl Harness {
                     self.deliver(connection, &bytes);
                 }
                 Output::ClientIo(Action::Close { connection }) => {
-                    self.cluster.disconnect(connection)
+                    self.cluster.disconnect(connection);
                 }
                 Output::Send { connection, bytes } => {
                     if let Some(untaken) = self.unread_bytes.get_mut(&connection) {
@@ -186,9 +231,7 @@ impl Harness {
                 }
                 Output::SendAndConfirm { .. } => unreachable!("this cluster has no collections"),
                 Output::PauseReading { connection } => self.paused.push(connection),
-                Output::ResumeReading { connection } => {
-                    self.paused.retain(|own| *own != connection)
-                }
+                Output::ResumeReading { connection } => self.paused.retain(|&it| it != connection),
                 Output::Close { connection } | Output::Disconnect { connection, .. } => {
                     self.closed.push(connection);
                     self.gateway.on_close(connection);
@@ -231,12 +274,8 @@ fn mixed_commands_are_answered_in_order() {
     let heard = "+PONG\r\n+OK\r\n:42\r\n$2\r\nhi\r\n$2\r\n42\r\n:3\r\n-ERR value is not an integer or out of range\r\n$-1\r\n:1\r\n:0\r\n:-5\r\n-ERR value is not an integer or out of range\r\n-ERR wrong number of arguments for 'get' command\r\n";
     assert_eq!(door.send(client, said), heard);
     // Send the same commands one byte at a time.
-    let mut pieces = String::new();
-    for at in 0..said.len() {
-        pieces.push_str(&door.send(client, &said[at..=at]));
-    }
-    let again = heard.replace(":-5", ":-10");
-    assert_eq!(pieces, again);
+    let pieces: String = (0..said.len()).map(|at| door.send(client, &said[at..=at])).collect();
+    assert_eq!(pieces, heard.replace(":-5", ":-10"));
 }
 
 #[test]
@@ -257,10 +296,8 @@ fn commands_wait_for_those_in_flight_and_reads_see_writes() {
     let (mut door, client) = Harness::with_client();
     assert_eq!(door.send(client, "GET k\r\n"), "$-1\r\n");
     door.is_partitioned = true;
-    assert_eq!(
-        door.send(client, "SET k 1\r\nSET k 2\r\nGET k\r\nSET k 3\r\nHELLO 3\r\nGET none\r\n"),
-        ""
-    );
+    let said = "SET k 1\r\nSET k 2\r\nGET k\r\nSET k 3\r\nHELLO 3\r\nGET none\r\n";
+    assert_eq!(door.send(client, said), "");
     assert_eq!(door.held_frames.len(), 1, "the writes that come together, and nothing else");
     door.heal_partition();
     let heard = door.take_replies(client);
@@ -273,7 +310,7 @@ fn a_slot_led_by_another_node_is_redirected() {
     let (mut door, client) = Harness::with_client();
     let slot = Slot::of_key(b"foo").number();
     assert_eq!(door.send(client, "SET foo 1\r\n"), "+OK\r\n");
-    door.gateway.update_view(test_view(|group| Some(u64::from(group))));
+    door.gateway.update_view(spread_view());
     let moved = format!("-MOVED {slot} h3:6373\r\n");
     assert_eq!(door.send(client, "SET foo 2\r\nGET foo\r\n"), moved.repeat(2));
     assert_eq!(door.cluster.store.get(&b"foo"[..]), Some(&b"1".to_vec()));
@@ -281,7 +318,7 @@ fn a_slot_led_by_another_node_is_redirected() {
     door.gateway.update_view(test_view(|_| None));
     assert_eq!(door.send(client, "SET foo 3\r\n"), "+OK\r\n");
     // Any node executes the reads of a `READONLY` connection.
-    door.gateway.update_view(test_view(|group| Some(u64::from(group))));
+    door.gateway.update_view(spread_view());
     let heard = door.send(client, "READONLY\r\nGET foo\r\nSET foo 4\r\n");
     assert_eq!(heard, format!("+OK\r\n$1\r\n3\r\n{moved}"));
     assert_eq!(
@@ -295,7 +332,7 @@ fn a_slot_led_by_another_node_is_redirected() {
 #[test]
 fn pipelined_commands_are_redirected_together() {
     let (mut door, client) = Harness::with_client();
-    door.gateway.update_view(test_view(|group| Some(u64::from(group))));
+    door.gateway.update_view(spread_view());
     assert_eq!(door.send(client, "SET hello 1\r\n"), "+OK\r\n", "it is led here");
     door.is_partitioned = true;
     let moved = format!("-MOVED {} h3:6373\r\n", Slot::of_key(b"foo"));
@@ -337,8 +374,7 @@ fn an_unknown_outcome_is_reported_and_the_connection_stays_open() {
     door.gateway.on_input(client, b"INCR k\r\nGET k\r\n", door.now);
     for _ in 0..1_000 {
         door.drain_outputs();
-        door.now = door.now + Micros::from_millis(10);
-        door.gateway.tick(door.now);
+        door.tick_after(Micros::from_millis(10));
     }
     door.drain_outputs();
     let heard = door.take_replies(client);
@@ -385,7 +421,7 @@ fn a_node_that_leads_a_group_is_never_listed_as_a_replica() {
     let members =
         |door: &mut Harness| door.send(client, "CLUSTER SLOTS\r\n").matches("\nh").count();
     assert_eq!(members(&mut door), 7, "node 1 leads all three groups, the others none");
-    door.gateway.update_view(test_view(|group| Some(u64::from(group))));
+    door.gateway.update_view(spread_view());
     assert_eq!(members(&mut door), 3, "each leads one");
 }
 
@@ -403,7 +439,7 @@ fn a_preferred_leader_is_not_listed_as_a_replica() {
 #[test]
 fn an_incomplete_slot_map_is_not_reported() {
     let (mut door, client) = Harness::with_client();
-    let mut view = test_view(|group| Some(u64::from(group)));
+    let mut view = spread_view();
     view.nodes.get_mut(&NodeId(2)).expect("one of three").resp_address = None;
     door.gateway.update_view(view.clone());
     assert!(door.send(client, "CLUSTER SLOTS\r\n").starts_with("*3\r\n"), "another stands in");
@@ -445,8 +481,7 @@ fn handshake_commands_are_answered() {
         ("RESET\r\n", "+RESET\r\n"),
         ("CLIENT GETNAME\r\n", "$-1\r\n"),
     ] {
-        let heard = door.send(client, said);
-        assert!(heard.starts_with(begins), "{said}: {heard}");
+        door.check_prefix(client, said, begins);
     }
     let other = door.connect(2);
     assert_eq!(door.send(client, "CLIENT KILL ID 2\r\n"), ":1\r\n");

@@ -143,10 +143,16 @@ fn short_id(node: NodeId) -> [u8; 2] {
 
 #[cfg(test)]
 mod tests {
+    use std::iter::{empty, once};
+
     use sunstar_base::AlignedBuf;
 
     use super::*;
     use crate::frame::append_frame;
+    use crate::tests::encoded;
+
+    const SOFT_LIMIT: DataLimit =
+        DataLimit { bytes_max: 9, counts_persistent: true, counts_expiring: true, is_hard: false };
 
     #[test]
     fn the_last_allowance_of_an_entry_counts_and_names_its_sponsors() {
@@ -154,21 +160,14 @@ mod tests {
         let mut payload = Vec::new();
         append_frame(FrameKind::Write, b"commands", &mut payload);
         assert_eq!(GrowthLimitView::from_entry(&AlignedBuf::copy_of(&payload)), None);
-        encode_allowance(5, OnFull::Defer, None, std::iter::empty(), &mut payload);
-        let data = Some(DataLimit {
-            bytes_max: 7,
-            counts_persistent: true,
-            counts_expiring: false,
-            is_hard: false,
-        });
+        encode_allowance(5, OnFull::Defer, None, empty(), &mut payload);
+        let data = Some(DataLimit { bytes_max: 7, counts_expiring: false, ..SOFT_LIMIT });
         encode_allowance(u64::MAX, OnFull::Reject, data, sponsors.into_iter(), &mut payload);
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
         let read = GrowthLimitView::from_entry(&payload).expect("it has one");
-        assert_eq!(
-            (read.bytes_max, read.on_full, read.maxmemory),
-            (u64::MAX, OnFull::Reject, data)
-        );
+        let fields = (read.bytes_max, read.on_full, read.maxmemory);
+        assert_eq!(fields, (u64::MAX, OnFull::Reject, data));
         for (node, memory) in sponsors {
             let said = read.node_memory(node).expect("it is a sponsor");
             assert!(said <= memory && said >= memory - memory / 256, "{said} for {memory}");
@@ -178,34 +177,15 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_the_schema() {
-        let mut frame = Vec::new();
-        encode_allowance(
-            0x0102,
-            OnFull::Reject,
-            None,
-            [(NodeId(3), 3 << 29)].into_iter(),
-            &mut frame,
-        );
+        let sponsors = || once((NodeId(3), 3 << 29));
+        let frame = encoded(|out| encode_allowance(0x0102, OnFull::Reject, None, sponsors(), out));
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
-        let data = DataLimit {
-            bytes_max: 9,
-            counts_persistent: true,
-            counts_expiring: true,
-            is_hard: true,
-        };
-        frame.clear();
-        encode_allowance(
-            1,
-            OnFull::Defer,
-            Some(data),
-            [(NodeId(3), 3 << 29)].into_iter(),
-            &mut frame,
-        );
+        let data = Some(DataLimit { is_hard: true, ..SOFT_LIMIT });
+        let frame = encoded(|out| encode_allowance(1, OnFull::Defer, data, sponsors(), out));
         assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
-        let data = Some(DataLimit { is_hard: false, ..data });
-        frame.clear();
-        encode_allowance(1, OnFull::DeferWithLocks, data, std::iter::empty(), &mut frame);
+        let data = Some(SOFT_LIMIT);
+        let frame = encoded(|out| encode_allowance(1, OnFull::DeferWithLocks, data, empty(), out));
         assert_eq!(frame[24], 62);
     }
 }

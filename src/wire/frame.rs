@@ -225,7 +225,7 @@ struct Header {
     /// The checksum of the body and its padding.
     body_crc: u32,
     /// The checksum of the preceding header fields.
-    header_crc: u32,
+    fields_crc: u32,
 }
 
 const HEADER_CHECKSUMMED_BYTES: usize = 12;
@@ -242,7 +242,7 @@ impl Header {
             version: bytes[5],
             reserved: u16::from_le_bytes([bytes[6], bytes[7]]),
             body_crc: word(8),
-            header_crc: word(HEADER_CHECKSUMMED_BYTES),
+            fields_crc: word(HEADER_CHECKSUMMED_BYTES),
         }
     }
 
@@ -259,7 +259,7 @@ impl Header {
 
     /// Validates the header, which was parsed from `bytes`, and returns its kind.
     fn check(&self, bytes: &[u8; HEADER_LEN], body_max: usize) -> Result<FrameKind, FrameError> {
-        if crc32c(&bytes[..HEADER_CHECKSUMMED_BYTES]) != self.header_crc {
+        if crc32c(&bytes[..HEADER_CHECKSUMMED_BYTES]) != self.fields_crc {
             return Err(FrameError::BadHeader);
         }
         if self.version != FRAME_VERSION {

@@ -135,10 +135,10 @@ fn read_ranges(
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::{AlignedBuf, ClusterVersion, NodeId};
+    use sunstar_base::{ClusterVersion, NodeId};
 
     use super::*;
-    use crate::frame::scan_trusted;
+    use crate::tests::{encoded, sole_frame};
 
     fn range(first: u16, last: u16, group: u32) -> SlotRun {
         SlotRun { first, last, group: GroupId(group) }
@@ -181,10 +181,8 @@ mod tests {
             Order::SetDate { offset_micros: -7 },
         ];
         for order in orders {
-            let mut frame = Vec::new();
-            order.encode(&mut frame);
-            let frame = AlignedBuf::copy_of(&frame);
-            let frame = scan_trusted(&frame).expect("of our own encoding");
+            let buffer = encoded(|out| order.encode(out));
+            let frame = sole_frame(&buffer);
             let raises = matches!(order, Order::Raise { .. }).then_some(ClusterVersion::SECOND);
             assert_eq!(Order::raised_version(frame.bytes), raises);
             assert_eq!(parse_order(&frame), Ok(Some(order)));
@@ -225,10 +223,8 @@ mod tests {
             Message::DoneByHand { command: b"members" },
         ];
         for message in messages {
-            let mut frame = Vec::new();
-            message.encode(&mut frame);
-            let frame = AlignedBuf::copy_of(&frame);
-            let frame = scan_trusted(&frame).expect("of our own encoding");
+            let buffer = encoded(|out| message.encode(out));
+            let frame = sole_frame(&buffer);
             assert_eq!(parse_message(&frame), Ok(Some(message)));
         }
     }
@@ -238,10 +234,8 @@ mod tests {
         for wrong in
             [vec![range(3, 2, 1)], vec![range(0, 4, 1), range(4, 5, 1)], vec![range(0, 16_384, 1)]]
         {
-            let mut frame = Vec::new();
-            Message::Taken { epoch: 1, slots: wrong }.encode(&mut frame);
-            let frame = AlignedBuf::copy_of(&frame);
-            let frame = scan_trusted(&frame).expect("of our own encoding");
+            let buffer = encoded(|out| Message::Taken { epoch: 1, slots: wrong }.encode(out));
+            let frame = sole_frame(&buffer);
             let read = parse_message(&frame).map(|_| ());
             assert!(matches!(read, Err(WireError::BadSlotRange { .. })), "{read:?}");
         }

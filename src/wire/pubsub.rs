@@ -405,15 +405,12 @@ mod tests {
 
     #[test]
     fn requests_round_trip_unless_truncated() {
+        let classes = 1 << b'$' | 1 << b'x';
         for request in [
             Request::Publish(Kind::Shard, b"", b"message"),
             Request::CountSubscribers(Kind::Channel, b"news"),
             Request::List(Kind::Pattern, b"*"),
-            Request::Configure(Notifications {
-                set_at: 3,
-                classes: 1 << b'$' | 1 << b'x',
-                to_all_nodes: true,
-            }),
+            Request::Configure(Notifications { set_at: 3, classes, to_all_nodes: true }),
             Request::MessagesLost(Micros(4)),
             Request::Begin(BATCH_ID, Kind::Channel, b"news", 5 << 20),
             Request::Chunk(BATCH_ID, 1 << 20, b"bytes"),
@@ -434,8 +431,7 @@ mod tests {
         let half = || answer(NAMES_BYTES_MAX / 2);
         let bytes = Packet::Ack(BATCH_ID, vec![half(), half(), answer(1)]).encode();
         let partial = Answer { count: 7, is_partial: true, ..Answer::default() };
-        assert!(
-            Packet::parse(&bytes) == Ok(Packet::Ack(BATCH_ID, vec![half(), partial, answer(1)]))
-        );
+        let expected = Packet::Ack(BATCH_ID, vec![half(), partial, answer(1)]);
+        assert!(Packet::parse(&bytes) == Ok(expected));
     }
 }

@@ -37,6 +37,13 @@ pub(super) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> AlignedBuf {
     AlignedBuf::copy_of(&out)
 }
 
+pub(super) fn operation(sequence: u64, kind: OperationKind, key: &[u8]) -> Operation<'_> {
+    Operation { sequence: Sequence(sequence), kind, flags: 0, key, value: b"", expected: b"" }
+}
+
+pub(super) const APPEND_HEAD: AppendHead =
+    AppendHead { previous_index: Index(3), previous_term: Term(1), commit_index: Index(2) };
+
 pub(super) fn sample_map() -> ClusterView {
     let node = |id: u64| NodeView {
         node: NodeId(id),
@@ -64,6 +71,10 @@ pub(super) fn sample_map() -> ClusterView {
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last_index, last_term) = (Index(8), Term(3));
     let ask = Reserve { number: 1, size: 2, least: 3, needed: 4, desired: 5, ..Reserve::default() };
+    let ranks = &[8; 16];
+    let report =
+        MemoryMessage::Report { number: 3, data: 4, unsure: 5, evictable: 6, spared: 7, ranks };
+    let refused = |reason, leader| Err(PeerRefusal { reason, leader });
     let offer =
         |verdict| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, verdict, memory: 3 });
     vec![
@@ -76,14 +87,7 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::Room(offer(ReservationStatus::Evicting)),
         PeerBody::Room(MemoryMessage::Reclaim),
         PeerBody::Room(MemoryMessage::Survey { number: 3 }),
-        PeerBody::Room(MemoryMessage::Report {
-            number: 3,
-            data: 4,
-            unsure: 5,
-            evictable: 6,
-            spared: 7,
-            ranks: &[8; 16],
-        }),
+        PeerBody::Room(report),
         PeerBody::Room(MemoryMessage::Evict { bytes: 3, data: 4, rank_min: 5 }),
         PeerBody::Room(MemoryMessage::Stalled { bytes: 6 }),
         PeerBody::PreVote { last_index, last_term },
@@ -127,14 +131,8 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::WhoLeads,
         PeerBody::Propose { request: 14, kind: 2, payload: b"command" },
         PeerBody::ProposeResponse { request: 14, result: Ok((Term(3), Index(9))) },
-        PeerBody::ProposeResponse {
-            request: 15,
-            result: Err(PeerRefusal { reason: 1, leader: Some(NodeId(2)) }),
-        },
-        PeerBody::ProposeResponse {
-            request: 16,
-            result: Err(PeerRefusal { reason: 2, leader: None }),
-        },
+        PeerBody::ProposeResponse { request: 15, result: refused(1, Some(NodeId(2))) },
+        PeerBody::ProposeResponse { request: 16, result: refused(2, None) },
         PeerBody::Whereabouts {
             committed: (Term(7), Index(8)),
             leader: NodeId(4),
@@ -165,14 +163,8 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
 fn sample_requests() -> Vec<AlignedBuf> {
     let mut builder = RequestBuilder::new();
     for (sequence, kind) in [(4, OperationKind::Put), (5, OperationKind::CompareAndSet)] {
-        builder.push(&Operation {
-            sequence: Sequence(sequence),
-            kind,
-            flags: 0,
-            key: b"a key",
-            value: b"the value",
-            expected: b"old",
-        });
+        let operation = operation(sequence, kind, b"a key");
+        builder.push(&Operation { value: b"the value", expected: b"old", ..operation });
     }
     let (group, session) = (GroupId(3), SessionId(90));
     let write = encoded(|out| builder.encode_write(1, group, session, Sequence(4), out));
@@ -209,21 +201,15 @@ fn sample_replies() -> Vec<AlignedBuf> {
 
 fn sample_handshakes() -> Vec<AlignedBuf> {
     let (cluster, node, incarnation) = (ClusterId(7), NodeId(1), Incarnation(9));
-    let (smp, refusal) = (2, Some("no".to_owned()));
-    let client_reply = ClientHelloReply {
-        protocol: 1,
-        cluster,
-        node,
-        core: CoreId(1),
-        smp,
-        refusal: refusal.clone(),
-    };
+    let (core, smp, refusal) = (CoreId(1), 2, Some("no".to_owned()));
+    let client_reply =
+        ClientHelloReply { protocol: 1, cluster, node, core, smp, refusal: refusal.clone() };
     let hello = PeerHello {
         protocol: 1,
         cluster,
         node,
         incarnation,
-        core: CoreId(1),
+        core,
         wanted_core: CoreId(3),
         smp,
         wanted_node: NodeId(2),
@@ -262,23 +248,20 @@ fn sample_batch() -> AlignedBuf {
     for body in sample_bodies() {
         builder.push(GroupId(2), Term(3), &body);
     }
-    let head =
-        AppendHead { previous_index: Index(3), previous_term: Term(1), commit_index: Index(2) };
     let entry =
         |payload| PeerEntry { term: Term(2), timestamp: 1_700_000_000_000_000, kind: 0, payload };
     let entries = [entry(&b"one"[..]), entry(b""), entry(b"three")];
-    builder.push_append(GroupId(5), Term(3), head, entries.into_iter());
+    builder.push_append(GroupId(5), Term(3), APPEND_HEAD, entries.into_iter());
     encoded(|out| builder.finish(out))
 }
 
 /// Returns a peer batch with only appends and acknowledgements, which use the packed encoding.
 fn sample_packed_batch() -> AlignedBuf {
     let mut builder = PeerBatchBuilder::new();
-    let (previous_index, previous_term, commit_index) = (Index(3), Term(1), Index(2));
-    let head = AppendHead { previous_index, previous_term, commit_index };
     let entry = |payload| PeerEntry { term: Term(2), timestamp: 5, kind: 1, payload };
-    builder.push_append(GroupId(5), Term(3), head, [entry(&b"one"[..]), entry(b"")].into_iter());
-    builder.push_append(GroupId(6), Term(4), head, [entry(b"three")].into_iter());
+    let entries = [entry(&b"one"[..]), entry(b"")];
+    builder.push_append(GroupId(5), Term(3), APPEND_HEAD, entries.into_iter());
+    builder.push_append(GroupId(6), Term(4), APPEND_HEAD, [entry(b"three")].into_iter());
     let response =
         PeerBody::AppendResponse { match_index: Index(9), provisional: true, partial: false };
     builder.push(GroupId(7), Term(5), &response);
@@ -323,9 +306,8 @@ fn describe_frame(frame: &Frame<'_>) -> Result<String, super::WireError> {
                 Request::Write(batch) => {
                     let operations: Vec<_> = batch.operations().collect();
                     for at in [0, 1, batch.len() / 2, batch.len()] {
-                        assert!(
-                            batch.operations().skip(at).eq(operations.iter().copied().skip(at))
-                        );
+                        let expected = operations.iter().copied().skip(at);
+                        assert!(batch.operations().skip(at).eq(expected));
                     }
                     assert_eq!(operations.len(), batch.len());
                     format!("{batch:?} {operations:?}")

@@ -31,11 +31,8 @@ pub(crate) struct AccessControl {
 impl Default for AccessControl {
     fn default() -> Self {
         let users_freshness = Freshness::Current;
-        Self {
-            acl: Rc::new(Acl::new(LoginPolicy::default(), users_freshness).into()),
-            users_freshness,
-            script_permissions: BTreeMap::new(),
-        }
+        let acl = Rc::new(Acl::new(LoginPolicy::default(), users_freshness).into());
+        Self { acl, users_freshness, script_permissions: BTreeMap::new() }
     }
 }
 
@@ -197,10 +194,7 @@ pub(crate) fn audit_command(state: &Connection, called: &'static Command, args: 
     };
     if is_logged {
         let outcome = if state.replies.error_code.is_some() { "refused" } else { "accepted" };
-        sunstar_acl::audit(
-            &state.audit_identity(),
-            &LogArgs::new(called.id, args).arguments().join(&b' ').escape_ascii().to_string(),
-            outcome,
-        );
+        let line = LogArgs::new(called.id, args).arguments().join(&b' ');
+        sunstar_acl::audit(&state.audit_identity(), &line.escape_ascii().to_string(), outcome);
     }
 }

@@ -80,11 +80,8 @@ impl NativeClient {
         let denials = match request {
             Request::Map { .. } => return Ok(FrameDecision::Allowed),
             _ if self.users_freshness != Freshness::Current => {
-                return Ok(reject_frame(
-                    peek_route(frame)?,
-                    Outcome::NotLeader,
-                    ReplyBuilder::new(),
-                ));
+                let route = peek_route(frame)?;
+                return Ok(reject_frame(route, Outcome::NotLeader, ReplyBuilder::new()));
             }
             Request::Read(batch) => self.denial_replies(guard, batch.operations(), now),
             Request::Write(batch) => self.denial_replies(guard, batch.operations(), now),

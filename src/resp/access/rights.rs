@@ -137,11 +137,8 @@ pub(super) fn encode_permissions(user: &User) -> Vec<u8> {
         for command in
             Command::all_with_subcommands().filter(|it| !it.is_subcommand() || !it.keys.is_empty())
         {
-            let names = if selector.permits(CommandRequest::by_name(command)) {
-                &mut allowed
-            } else {
-                &mut denied
-            };
+            let is_permitted = selector.permits(CommandRequest::by_name(command));
+            let names = if is_permitted { &mut allowed } else { &mut denied };
             names.push(command.name.to_owned());
         }
         let mut patterns = [selector.key_rules(), selector.channel_rules()].concat();
@@ -168,10 +165,8 @@ fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
 }
 
 fn check_watched_keys(user: &User, pairs: &[&[u8]]) -> Result<(), Violation> {
-    pairs
-        .iter()
-        .step_by(2)
-        .try_for_each(|key| authorize(user, Id::WATCH.command(), &[b"WATCH", key]))
+    let mut keys = pairs.iter().step_by(2);
+    keys.try_for_each(|key| authorize(user, Id::WATCH.command(), &[b"WATCH", key]))
 }
 
 /// Checks a call inside `EXEC` or `ONCE`. Commands that hold others do not nest, which bounds the recursion.

@@ -80,7 +80,7 @@ impl PushBack {
         let popped = &mut self.reply;
         match (self.step, progress) {
             (ReturnStep::OriginalStep, WaitStep::Waiting | WaitStep::UnknownOutcome) => {
-                popped.is_recorded = true
+                popped.is_recorded = true;
             }
             (ReturnStep::OriginalStep, WaitStep::Rejected(_)) => {}
             // An older leader that is out of memory rejects `RETURN`, because it does not know that step.

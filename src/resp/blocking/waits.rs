@@ -297,12 +297,8 @@ impl PopDelivery {
         let pending = cx.calls.pending[step_ticket].expect("it has a step");
         state.complete(pending.index, true, |_| {});
         state.is_closing = true;
-        cx.stats.record_completed(
-            state,
-            pending.index,
-            pending.command,
-            Timing { end, elapsed: Micros(0) },
-        );
+        let timing = Timing { end, elapsed: Micros(0) };
+        cx.stats.record_completed(state, pending.index, pending.command, timing);
         cx.outbox.to_flush.push(connection);
         let popped =
             PopReply { wait, reply: Vec::new().into(), is_recorded: has_waited || is_withdrawn };

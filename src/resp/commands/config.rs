@@ -44,15 +44,15 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     }
     let Changes { parameters, cluster_settings } =
         parse_changes(gateway, state.client.listener, args)?;
-    let question = set_query(gateway, parameters, true);
+    let query = set_query(gateway, parameters, true);
     if !can_store(gateway) {
-        set_without_storing(gateway, state, &cluster_settings, question)
+        set_without_storing(gateway, state, &cluster_settings, query)
     } else if password.is_some() {
-        store_and_broadcast(gateway, state, Edit::NoPassword(cluster_settings), question)
+        store_and_broadcast(gateway, state, Edit::NoPassword(cluster_settings), query)
     } else if cluster_settings.is_empty() {
-        Ok(gateway.broadcast(state, question))
+        Ok(gateway.broadcast(state, query))
     } else {
-        store_and_broadcast(gateway, state, Edit::Configure(cluster_settings), question)
+        store_and_broadcast(gateway, state, Edit::Configure(cluster_settings), query)
     }
 }
 
@@ -61,15 +61,15 @@ fn can_store(gateway: &Gateway) -> bool {
     gateway.cx.rules.has_settings() || !gateway.cx.stored.is_empty()
 }
 
-/// Stores an edit in the cluster, and then broadcasts `question` to this node's cores.
+/// Stores an edit in the cluster, and then broadcasts `query` to this node's cores.
 fn store_and_broadcast(
     gateway: &mut Gateway,
     state: &mut Connection,
     edit: Edit,
-    question: CoreQuery,
+    query: CoreQuery,
 ) -> Handled {
     let verdict = edit_users(gateway, state, edit)?;
-    gateway.broadcasts.unsent.back_mut().expect("it was just asked").next = Some(question);
+    gateway.broadcasts.unsent.back_mut().expect("it was just asked").next = Some(query);
     Ok(verdict)
 }
 
@@ -79,7 +79,7 @@ fn set_without_storing(
     gateway: &mut Gateway,
     state: &mut Connection,
     named: &ClusterSettings,
-    question: CoreQuery,
+    query: CoreQuery,
 ) -> Handled {
     let differs = |setting @ (name, _): Setting| {
         let present = || value_of(gateway, state.client.listener, setting);
@@ -88,7 +88,7 @@ fn set_without_storing(
     if settings().any(differs) {
         return Err(VERSION_TOO_OLD.into());
     }
-    let verdict = gateway.broadcast(state, question);
+    let verdict = gateway.broadcast(state, query);
     if let Some(text) = named.get(KEYSPACE_EVENTS) {
         let letters = parse_event_classes(text).expect("it was read");
         gateway.pubsub.set_notifications(&mut gateway.cx, &mut gateway.broadcasts, letters);
@@ -159,8 +159,8 @@ pub(super) fn rewrite(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
     if cluster_settings.is_empty() {
         return Ok(state.reply_ok());
     }
-    let question = set_query(gateway, parameters, false);
-    store_and_broadcast(gateway, state, Edit::Configure(cluster_settings), question)
+    let query = set_query(gateway, parameters, false);
+    store_and_broadcast(gateway, state, Edit::Configure(cluster_settings), query)
 }
 
 /// Applies this version of the cluster's settings. A stored value overrides a node-local one only if it has changed.

@@ -308,7 +308,7 @@ impl Changes {
             }
             Node(..) | OutputLimits => self.parameters.extend(kind.parameters(text)?),
             KeyspaceEvents => {
-                self.add_events(parse_event_classes(text)?, gateway.cx.listeners.has_plain())
+                self.add_events(parse_event_classes(text)?, gateway.cx.listeners.has_plain());
             }
             _ => self.cluster_settings.set(name, &kind.normalize(text)?),
         }

@@ -42,11 +42,8 @@ fn current_libraries(
     let outcome = if state.prefetch.is_none() && known.are_current {
         Ok(None)
     } else {
-        gateway.router.fetch_from_registry(
-            &mut gateway.cx,
-            state,
-            &[READ, b"LIBRARIES", &known.libraries.version_tag],
-        )
+        let words = [READ, b"LIBRARIES", &known.libraries.version_tag];
+        gateway.router.fetch_from_registry(&mut gateway.cx, state, &words)
     };
     match outcome {
         Ok(None) | Err(EarlyExit::Failed(Failure::Refused(Refusal::NoRegistry))) => {}

@@ -39,7 +39,7 @@ const KEYS_READ_AHEAD_RANGES: ReadAheadWindow = ReadAheadWindow::Fixed(32);
 struct ScanPage {
     /// The slot to continue with, or `SLOT_COUNT` at the end.
     next_slot: u16,
-    /// `SCANSLOTS`: the cursor within `next`. `COUNTSLOTS`: the number of keys.
+    /// `SCANSLOTS`: the cursor within `next_slot`. `COUNTSLOTS`: the number of keys.
     number: i64,
     /// The number of keys or slots that are encoded in `items`.
     count: usize,
@@ -130,10 +130,8 @@ struct Scan {
 impl MultiStep for Scan {
     fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
         let page = ScanPage::read(&outcome?)?;
-        if self.count_hint.is_none()
-            && steps.free_budget == 0
-            && self.keys.len() > OVER_BUDGET_BYTES_MAX
-        {
+        let is_over_budget = steps.free_budget == 0 && self.keys.len() > OVER_BUDGET_BYTES_MAX;
+        if self.count_hint.is_none() && is_over_budget {
             return Err(Refusal::OverBudget.into());
         }
         self.call_count += 1;
@@ -142,10 +140,8 @@ impl MultiStep for Scan {
         let next = steps.first_served_slot(page.next_slot);
         let cursor = if next.map(Slot::number) == Some(page.next_slot) { page.number } else { 0 };
         self.cursor = next.map_or(0, |next| cursor << CURSOR_SLOT_BITS | i64::from(next.number()));
-        if self
-            .count_hint
-            .is_none_or(|wanted| self.key_count < wanted && self.call_count < SCAN_CALLS_MAX)
-        {
+        let needs_more = |wanted| self.key_count < wanted && self.call_count < SCAN_CALLS_MAX;
+        if self.count_hint.is_none_or(needs_more) {
             steps.scan_keys_from(page.next_slot, cursor, &self.options);
         }
         Ok(())
@@ -188,10 +184,8 @@ impl MultiStep for DbSize {
 pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let start_slot = gateway.cx.random.u16(..SLOT_COUNT);
     let key_choice = gateway.cx.random.u32(..);
-    let job = ReadAhead::new(
-        RandomKey { start_slot, key_choice, has_wrapped: false, key: None },
-        ReadAheadWindow::Growing,
-    );
+    let search = RandomKey { start_slot, key_choice, has_wrapped: false, key: None };
+    let job = ReadAhead::new(search, ReadAheadWindow::Growing);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         // This node may serve no slot from `start_slot` on.
         let from = steps.first_served_slot(start_slot).map_or(0, Slot::number);

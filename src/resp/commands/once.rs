@@ -86,10 +86,8 @@ fn build_once_work(
         | Traits::from_command(inner, own) & (Traits::ANY_KEYS | Traits::BLOCKS | Traits::KEYSPACE)
         | Traits::from_slots(inner, own, &slots[1..]);
     let primary_slot = Some(slots[0]);
-    Ok(Work {
-        primary_slot,
-        ..Work::single(build_call(call, rest), slots, traits).with_source(source)
-    })
+    let work = Work::single(build_call(call, rest), slots, traits).with_source(source);
+    Ok(Work { primary_slot, ..work })
 }
 
 /// `SESSION OPEN`. Its token is valid for every slot, so the call goes to any available slot.

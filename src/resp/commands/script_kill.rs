@@ -71,20 +71,15 @@ pub(super) fn serve_kill(gateway: &Gateway, asker: u64, args: Args<'_>) -> Answe
 
 fn send_kill_to_groups(gateway: &mut Gateway, state: &mut Connection, started_at: Time) -> Verdict {
     state.prefetch = None;
-    gateway.begin_multi_step(
-        state,
-        AccessMode::Read,
-        KillJob { started_at, is_stopped: false },
-        |steps| {
-            let firsts =
-                steps.view.map.ranges().into_iter().map(|(first, _, group)| (group, first));
-            for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
-                if steps.first_served_slot(slot.number()) == Some(slot) {
-                    steps.send(Step { slot, tag: 0 }, call_of(["STOPPED"]), true);
-                }
+    let job = KillJob { started_at, is_stopped: false };
+    gateway.begin_multi_step(state, AccessMode::Read, job, |steps| {
+        let firsts = steps.view.map.ranges().into_iter().map(|(first, _, group)| (group, first));
+        for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
+            if steps.first_served_slot(slot.number()) == Some(slot) {
+                steps.send(Step { slot, tag: 0 }, call_of(["STOPPED"]), true);
             }
-        },
-    )
+        }
+    })
 }
 
 #[derive(Debug)]

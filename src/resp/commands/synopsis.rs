@@ -232,10 +232,7 @@ mod tests {
         let begin = "*2 %4 name key type key key_spec_index :0 display_text key %4 name expiration type oneof \
                      flags ~1 +optional arguments *5 %4 name seconds type integer token EX display_text seconds ";
         assert!(words.join(" ").starts_with(begin), "{words:?}");
-        assert!(
-            words
-                .join(" ")
-                .ends_with("name persist type pure-token token PERSIST display_text persist ")
-        );
+        let end = "name persist type pure-token token PERSIST display_text persist ";
+        assert!(words.join(" ").ends_with(end));
     }
 }

@@ -113,10 +113,8 @@ impl MultiStep for PendingWatch {
         match unknown.peek() {
             Some(_) if step.tag == MARK_STEP => return Err(BAD_REPLY),
             Some(_) => {
-                steps.write(
-                    Step { tag: MARK_STEP, ..step },
-                    iter::once(&b"WATCH"[..]).chain(unknown),
-                );
+                let words = iter::once(&b"WATCH"[..]).chain(unknown);
+                steps.write(Step { tag: MARK_STEP, ..step }, words);
             }
             None => {}
         }

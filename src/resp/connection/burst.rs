@@ -232,13 +232,12 @@ impl PipelineBatch {
             && self.used_slots.is_read(self.ordering_access(AccessMode::Write.on_slot(slot)).slot)
     }
 
-    const fn has_capacity(&self, way: AccessMode) -> bool {
-        match way {
-            AccessMode::Read | AccessMode::LoggedRead => {
-                self.used_slots.read_count() < self.reads_max
-            }
+    const fn has_capacity(&self, mode: AccessMode) -> bool {
+        let used = &self.used_slots;
+        match mode {
+            AccessMode::Read | AccessMode::LoggedRead => used.read_count() < self.reads_max,
             AccessMode::Write | AccessMode::Exclusive => {
-                self.used_slots.count(AccessMode::Write) < self.writes_max
+                used.count(AccessMode::Write) < self.writes_max
             }
         }
     }

@@ -69,11 +69,8 @@ impl InFlightArgs {
             self.bytes.reserve(self.previous_batch_size.1);
         }
         self.offsets_by_position.push((place, self.bytes.len()));
-        let shown = if self.bytes.len() < KEPT_ARGS_BYTES_MAX {
-            LOGGED_ARGUMENTS_MAX
-        } else {
-            2.min(args.len())
-        };
+        let has_capacity = self.bytes.len() < KEPT_ARGS_BYTES_MAX;
+        let shown = if has_capacity { LOGGED_ARGUMENTS_MAX } else { 2.min(args.len()) };
         encode_args(id, args, shown, &mut self.bytes);
     }
 
@@ -144,34 +141,28 @@ mod tests {
         note.arguments().into_iter().map(|bytes| String::from_utf8(bytes).expect("text")).collect()
     }
 
+    fn logged(line: &str) -> Vec<String> {
+        arg_texts(&with_args(line, LogArgs::new))
+    }
+
     #[test]
     fn long_commands_are_truncated() {
         let long = format!("SET k {}\n", "x".repeat(130));
-        let shown = with_args(&long, |id, args| arg_texts(&LogArgs::new(id, args)));
+        let shown = logged(&long);
         assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
         let mut notes = InFlightArgs::default();
         with_args(&long, |id, args| notes.add(7, id, args));
         assert_eq!(arg_texts(&notes.get(7).expect("it was noted")), shown);
-        let many = with_args(&format!("DEL{}\n", " k".repeat(40)), |id, args| {
-            arg_texts(&LogArgs::new(id, args))
-        });
+        let many = logged(&format!("DEL{}\n", " k".repeat(40)));
         assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
-        assert_eq!(
-            with_args(&format!("DEL{}\n", " k".repeat(31)), |id, args| arg_texts(&LogArgs::new(
-                id, args
-            ))
-            .len()),
-            32
-        );
+        assert_eq!(logged(&format!("DEL{}\n", " k".repeat(31))).len(), 32);
     }
 
     #[test]
     fn passwords_are_redacted() {
-        let shown = with_args("HELLO 3 AUTH me secret SETNAME x\n", |id, args| {
-            arg_texts(&LogArgs::new(id, args))
-        });
+        let shown = logged("HELLO 3 AUTH me secret SETNAME x\n");
         assert_eq!(shown.join(" "), "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
-        let shown = with_args("AUTH secret\n", |id, args| arg_texts(&LogArgs::new(id, args)));
+        let shown = logged("AUTH secret\n");
         assert_eq!(shown, ["AUTH", "(redacted)"]);
     }
 
@@ -184,10 +175,8 @@ mod tests {
         }
         assert!(notes.bytes.len() < 5_000 * 50, "{}", notes.bytes.len());
         assert_eq!(arg_texts(&notes.get(5).expect("the first"))[1], "k");
-        assert_eq!(
-            arg_texts(&notes.get(5_004).expect("the last")),
-            ["SET", "... (2 more arguments)"]
-        );
+        let last = arg_texts(&notes.get(5_004).expect("the last"));
+        assert_eq!(last, ["SET", "... (2 more arguments)"]);
         assert!(notes.get(4).is_none());
         notes.clear();
         assert!(notes.get(5).is_none());

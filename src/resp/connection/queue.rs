@@ -118,13 +118,8 @@ impl Queue {
             self.locks.splice(first.., [KeyLock::of_slot(slot, LockMode::Exclusive)]);
         }
         let (call, locks) = (start..self.calls.len(), first..self.locks.len());
-        self.commands.push_back(Queued {
-            pending,
-            slot,
-            reason: Reason::Locked { may_log_read },
-            call,
-            locks,
-        });
+        let reason = Reason::Locked { may_log_read };
+        self.commands.push_back(Queued { pending, slot, reason, call, locks });
     }
 
     /// Requeues a command that was sent but did not run, preserving the client's order.
@@ -217,11 +212,8 @@ impl Queue {
 
     /// Panics if the queued commands are out of order, or if those of a locked batch are mixed with others.
     pub(super) fn check_invariants(&self, is_locked: bool) {
-        assert!(
-            (WINDOW_MIN..=IN_FLIGHT_COMMANDS_MAX).contains(&self.send_window),
-            "a window of {}",
-            self.send_window
-        );
+        let window = self.send_window;
+        assert!((WINDOW_MIN..=IN_FLIGHT_COMMANDS_MAX).contains(&window), "a window of {window}");
         let places: Vec<_> = self.iter().map(|it| it.pending.index).collect();
         assert!(places.is_sorted_by(|a, b| a < b), "queued commands are out of order: {places:?}");
         for command in self.iter() {

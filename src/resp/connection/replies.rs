@@ -34,7 +34,7 @@ pub(crate) struct Replies {
     first_position: u64,
     pub(super) queued_bytes: usize,
     /// Long replies by position. Their entries in `queue` are empty.
-    long_replies: BTreeMap<u64, LongReply>,
+    long_by_position: BTreeMap<u64, LongReply>,
     /// The output that is sent in chunks, ahead of the bytes in `out`.
     pub(crate) chunked_output: ChunkedOutput,
     /// The output that is ready for the socket, and is sent after `chunked_output`.
@@ -141,15 +141,15 @@ impl Replies {
 
     /// Stores a long reply at a reserved position. Returns how many bytes became ready to send.
     pub(super) fn fill_long(&mut self, place: u64, reply: LongReply) -> usize {
-        self.long_replies.insert(place, reply);
+        self.long_by_position.insert(place, reply);
         self.fill_reserved(place, true, |_| {})
     }
 
     /// Advances past the position that was just dequeued. If its reply is long, later output is queued behind it.
     #[inline]
     fn advance_head(&mut self) {
-        if !self.long_replies.is_empty()
-            && let Some(reply) = self.long_replies.remove(&self.first_position)
+        if !self.long_by_position.is_empty()
+            && let Some(reply) = self.long_by_position.remove(&self.first_position)
         {
             self.chunked_output.push_bytes(std::mem::take(&mut self.out).into());
             self.chunked_output.push(reply);
@@ -159,7 +159,8 @@ impl Replies {
 
     /// Drops all output, because the client is gone.
     pub(super) fn discard(&mut self) {
-        (self.out, self.chunked_output, self.long_replies, self.unsent_bytes) = Default::default();
+        (self.out, self.chunked_output, self.long_by_position, self.unsent_bytes) =
+            Default::default();
     }
 
     /// Frees an empty queue that has grown beyond `capacity`, and returns whether it did.

@@ -119,13 +119,10 @@ impl Connection {
     pub(crate) fn memory_usage(&self) -> usize {
         let queued = self.multi.queued.as_ref().map_or(0, |transaction| transaction.size());
         let long = self.input.long_command.as_ref().map_or(0, |long| long.memory_usage());
-        let output = self.replies.out.capacity()
-            + self.replies.unsent_bytes
-            + self.replies.chunked_output.len();
-        output
-            + self.unbudgeted_memory()
-            + (queued + self.input.backlog()).saturating_sub(SHORT_COMMAND_MAX)
-            + long
+        let replies = &self.replies;
+        let output = replies.out.capacity() + replies.unsent_bytes + replies.chunked_output.len();
+        let input = (queued + self.input.backlog()).saturating_sub(SHORT_COMMAND_MAX);
+        output + self.unbudgeted_memory() + input + long
     }
 
     /// The bytes of buffered commands, replies and subscriptions that the memory budget does not count.
@@ -338,11 +335,8 @@ impl Connection {
         let Some(reply) = reply else { return self.complete(place, silent, |_| {}) };
         match reply {
             ExecReply::Reply(reply) if reply.len() > SHORT_REPLY_BYTES_MAX => {
-                self.complete_long(
-                    place,
-                    silent,
-                    LongReply::from_resp3(reply, self.replies.protocol),
-                );
+                let reply = LongReply::from_resp3(reply, self.replies.protocol);
+                self.complete_long(place, silent, reply);
             }
             reply => self.complete(place, silent, |writer| match reply {
                 ExecReply::ArrayHeader(count) => writer.array(count),
@@ -358,11 +352,8 @@ impl Connection {
         if self.batch.in_flight > 0 && self.batch.used_slots.count(AccessMode::LoggedRead) > 0 {
             let (raw_commands, maybe_executed) =
                 (raw_commands.to_vec(), Vec::with_capacity(self.batch.in_flight));
-            self.batch.logged_reads.retry_state = Some(Box::new(RetryState {
-                raw_commands,
-                maybe_executed,
-                ..RetryState::default()
-            }));
+            let retry = RetryState { raw_commands, maybe_executed, ..RetryState::default() };
+            self.batch.logged_reads.retry_state = Some(Box::new(retry));
         }
     }
 

@@ -140,10 +140,8 @@ impl Tracking {
     }
 
     /// Records that a group has executed one of the client's commands.
-    pub(crate) fn record_executed(
-        &mut self,
-        Execution { log_position, reports_changes }: Execution,
-    ) {
+    pub(crate) fn record_executed(&mut self, execution: Execution) {
+        let Execution { log_position, reports_changes } = execution;
         if !reports_changes {
             self.stale_keys.extend(self.in_flight_read_keys.iter().cloned());
             self.changed_during_script.iter_mut().for_each(|changed| changed.is_all = true);

@@ -67,7 +67,7 @@ impl Context {
             if let (true, Reason::Refused(rejection)) = (is_overtaken(&command), &command.reason) {
                 let outcome = Outcome::Rejected(*rejection);
                 state.complete(pending.index, pending.no_reply, |it| {
-                    pending.write_reply(&outcome, it)
+                    pending.write_reply(&outcome, it);
                 });
                 let when = Timing { end: self.wall_time(), elapsed: self.now.since(pending.start) };
                 self.stats.record_completed(state, pending.index, pending.command, when);

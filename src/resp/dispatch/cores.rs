@@ -29,11 +29,11 @@ impl Gateway {
     /// requesting connection is back in the table and is included. `figures` returns this core's statistics.
     #[cold]
     pub(super) fn process_core_request(&mut self, figures: &dyn Fn() -> NodeStats) {
-        if let Some((from, ticket, question)) = self.broadcasts.incoming_requests.pop_front() {
-            let response = self.respond(&question, figures);
+        if let Some((from, ticket, query)) = self.broadcasts.incoming_requests.pop_front() {
+            let response = self.respond(&query, figures);
             self.cx.send_to(from, MessageBody::Response { ticket, response });
-        } else if let Some((ticket, question)) = self.broadcasts.send_next(&mut self.cx) {
-            let own = self.respond(&question, figures);
+        } else if let Some((ticket, query)) = self.broadcasts.send_next(&mut self.cx) {
+            let own = self.respond(&query, figures);
             self.handle_response(ticket, own);
         }
     }
@@ -49,11 +49,11 @@ impl Gateway {
             MessageBody::HasMonitors(listens) => self.monitors.set_core_monitoring(from, listens),
             MessageBody::MonitorLines(lines) => self.monitors.deliver_lines(&mut self.cx, &lines),
             MessageBody::HasTrackers(tracks) => {
-                self.tracker.set_core_tracking(&mut self.cx, from, tracks)
+                self.tracker.set_core_tracking(&mut self.cx, from, tracks);
             }
             MessageBody::ChangedKeys(changes) => self.tracker.receive_changes(changes),
             MessageBody::Barrier(number) => {
-                self.cx.send_to(from, MessageBody::BarrierPassed(number))
+                self.cx.send_to(from, MessageBody::BarrierPassed(number));
             }
             MessageBody::BarrierPassed(number) => self.tracking_barriers.mark_caught_up(number),
             MessageBody::Invalidations { source, target, stale_keys } => {
@@ -65,26 +65,25 @@ impl Gateway {
 
     /// Records one core's response to a broadcast, and answers the command once all cores have responded.
     fn handle_response(&mut self, ticket: u64, part: CoreReply) {
-        let Some(inquiry) = self.broadcasts.add_reply(ticket, part, self.cx.settings.smp) else {
+        let Some(broadcast) = self.broadcasts.add_reply(ticket, part, self.cx.settings.smp) else {
             return;
         };
-        let Broadcast { reply, request, next: then, mut replies, merged, reply_fn: compose } =
-            inquiry;
-        if let (Some(next), [CoreReply::UsersEdited(Ok(_))]) = (then, &replies[..]) {
-            return self.broadcasts.enqueue(reply, next, compose);
+        let Broadcast { reply, request, next, mut replies, merged, reply_fn } = broadcast;
+        if let (Some(next), [CoreReply::UsersEdited(Ok(_))]) = (next, &replies[..]) {
+            return self.broadcasts.enqueue(reply, next, reply_fn);
         }
         if let CoreQuery::EnableTracking(_, Some(options)) = request {
             self.tracker.finish_redirect_setup(&mut self.cx, reply.connection, options, &replies);
         }
         replies.extend(merged.map(CoreReply::ClusterWide));
-        self.cx.complete_deferred(&reply, |cx, writer| compose(cx, replies, writer));
+        self.cx.complete_deferred(&reply, |cx, writer| reply_fn(cx, replies, writer));
     }
 
-    fn respond(&mut self, question: &CoreQuery, figures: &dyn Fn() -> NodeStats) -> CoreReply {
+    fn respond(&mut self, query: &CoreQuery, figures: &dyn Fn() -> NodeStats) -> CoreReply {
         let cx = &mut self.cx;
-        match question {
+        match query {
             CoreQuery::ListClients(_) | CoreQuery::Kill(_) | CoreQuery::Unblock(..) => {
-                return CoreReply::Clients(handle_client_request(self, question));
+                return CoreReply::Clients(handle_client_request(self, query));
             }
             CoreQuery::Stats => {
                 return CoreReply::StatsReport(Box::new(self.stats_report(&figures())));
@@ -100,9 +99,8 @@ impl Gateway {
             CoreQuery::EnableTracking(core, options) => {
                 self.tracker.set_core_tracking(cx, *core, true);
                 let target = options.as_ref().and_then(|options| options.redirect);
-                return CoreReply::TargetFound(
-                    target.is_some_and(|id| self.tracker.find_target(cx, id)),
-                );
+                let is_found = target.is_some_and(|id| self.tracker.find_target(cx, id));
+                return CoreReply::TargetFound(is_found);
             }
             CoreQuery::PauseClients(pause) => cx.set_pause(*pause),
             CoreQuery::SetConfig(changes) => {

@@ -137,13 +137,8 @@ impl Gateway {
                     pending.write_reply(&completion.outcome, writer);
                 });
             }
-            let elapsed = self.cx.now.since(pending.start);
-            self.cx.stats.record_completed(
-                state,
-                pending.index,
-                pending.command,
-                Timing { end, elapsed },
-            );
+            let timing = Timing { end, elapsed: self.cx.now.since(pending.start) };
+            self.cx.stats.record_completed(state, pending.index, pending.command, timing);
         }
         while let Some(connection) = self.cx.outbox.answered_connections.pop() {
             self.cx.resume_connection(connection);
@@ -212,7 +207,7 @@ impl Gateway {
         let Pending { index, no_reply, .. } = pending;
         match (pending.shape, reply) {
             (Shape::Value, Ok(value)) => {
-                state.complete_long(index, no_reply, LongReply::bulk(value))
+                state.complete_long(index, no_reply, LongReply::bulk(value));
             }
             (shape, outcome) => {
                 let reply = state.outcome_to_reply(shape, outcome);

@@ -326,11 +326,8 @@ impl Gateway {
         // Most polls find nothing, so each step begins with an inlined test for an empty queue.
         loop {
             if self.cx.calls.long_calls.has_new() {
-                self.cx.calls.long_calls.submit_new(
-                    &mut self.cx.calls.client,
-                    &self.cx.budget,
-                    self.cx.now,
-                );
+                let cx = &mut self.cx;
+                cx.calls.long_calls.submit_new(&mut cx.calls.client, &cx.budget, cx.now);
             }
             if let Some(action) = self.cx.calls.client.poll_action() {
                 return Some(Output::ClientIo(action));
@@ -456,10 +453,8 @@ impl Gateway {
 
     /// The counters of this gateway's work across groups.
     pub fn cross_group_totals(&self) -> CrossGroupTotals {
-        CrossGroupTotals {
-            pipelined: self.cx.stats.ordered_commands,
-            ..self.router.coordination.totals()
-        }
+        let pipelined = self.cx.stats.ordered_commands;
+        CrossGroupTotals { pipelined, ..self.router.coordination.totals() }
     }
 
     /// Makes the gateway reject commands that cannot be atomic because their keys are in several groups.

@@ -155,10 +155,8 @@ impl Gateway {
                 let verdict =
                     self.router.begin(&mut self.cx, state, command, Shape::Partial, plan, work);
                 if verdict != Verdict::InFlight {
-                    exec.keyed_call = ExecCall::Failed(Failure::Redis(
-                        Code::Invalid,
-                        NOT_EXECUTED_ERROR.to_owned(),
-                    ));
+                    let failure = Failure::Redis(Code::Invalid, NOT_EXECUTED_ERROR.to_owned());
+                    exec.keyed_call = ExecCall::Failed(failure);
                     exec.answered_count += 1;
                 }
                 return verdict;

@@ -35,7 +35,7 @@ impl Gateway {
                 }
                 // A client that has only just connected stays, because it is about to give its password.
                 Some(None) if state.last_command.is_some() => {
-                    self.pops.close_client(&mut self.cx, id)
+                    self.pops.close_client(&mut self.cx, id);
                 }
                 Some(renewed) => state.auth.login = renewed,
                 None => {

@@ -164,12 +164,8 @@ impl Parameters {
 
     /// Sets the value that holds until `CONFIG SET` changes it.
     pub(crate) fn set_initial(&mut self, parameter: Parameter, value: i64) {
-        self.apply_change(Assignment {
-            parameter,
-            value,
-            stamp: Stamp(Time(0), 0),
-            is_local: false,
-        });
+        let stamp = Stamp(Time(0), 0);
+        self.apply_change(Assignment { parameter, value, stamp, is_local: false });
     }
 
     /// Applies a change, unless a later one was applied already.

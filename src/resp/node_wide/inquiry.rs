@@ -76,7 +76,7 @@ impl Broadcasts {
         match question {
             CoreQuery::EditUsers(request) => cx.outbox.emit(Output::EditUsers { ticket, request }),
             CoreQuery::ExportRdb(connection) => {
-                cx.outbox.emit(Output::ExportRdb { ticket, connection })
+                cx.outbox.emit(Output::ExportRdb { ticket, connection });
             }
             _ => {
                 for core in cx.other_cores() {
@@ -96,11 +96,8 @@ impl Broadcasts {
         smp: u16,
     ) -> Option<Broadcast> {
         let parts = &mut self.in_flight.get_mut(&ticket).expect("each core answers once").replies;
-        let awaited = if matches!(part, CoreReply::UsersEdited(_) | CoreReply::RdbExported(_)) {
-            1
-        } else {
-            smp
-        };
+        let is_sole_reply = matches!(part, CoreReply::UsersEdited(_) | CoreReply::RdbExported(_));
+        let awaited = if is_sole_reply { 1 } else { smp };
         parts.push(part);
         if parts.len() < usize::from(awaited) { None } else { self.in_flight.remove(&ticket) }
     }

@@ -147,23 +147,21 @@ pub(crate) enum AccessMode {
 
 #[cfg(test)]
 mod tests {
+    use super::AccessMode::{Exclusive, LoggedRead, Read, Write};
     use super::*;
 
     #[test]
     fn logged_reads_join_only_writes_of_a_named_slot() {
         let slot = Slot::of_key(b"a");
         let mut reached = AccessSet::default();
-        reached.add(AccessMode::LoggedRead.on_slot(slot));
-        assert!(
-            reached.allows(AccessMode::Write.on_slot(slot))
-                && reached.allows(AccessMode::LoggedRead.on_slot(slot))
-        );
-        assert!(!reached.allows(AccessMode::Read.on_slot(slot)), "it could return an older value");
-        assert!(!reached.allows(AccessMode::Write.into()));
-        for first in [AccessMode::Write.into(), AccessMode::Read.on_slot(slot)] {
+        reached.add(LoggedRead.on_slot(slot));
+        assert!(reached.allows(Write.on_slot(slot)) && reached.allows(LoggedRead.on_slot(slot)));
+        assert!(!reached.allows(Read.on_slot(slot)), "it could return an older value");
+        assert!(!reached.allows(Write.into()));
+        for first in [Write.into(), Read.on_slot(slot)] {
             reached.clear();
             reached.add(first);
-            assert!(!reached.allows(AccessMode::LoggedRead.on_slot(slot)), "{first:?}");
+            assert!(!reached.allows(LoggedRead.on_slot(slot)), "{first:?}");
         }
     }
 
@@ -171,29 +169,17 @@ mod tests {
     fn reads_and_writes_of_one_slot_conflict() {
         let [one, other] = [b"a", b"b"].map(|key| Slot::of_key(key));
         let mut reached = AccessSet::default();
-        reached.add(AccessMode::Write.on_slot(one));
-        assert!(
-            !reached.allows(AccessMode::Read.on_slot(one))
-                && reached.allows(AccessMode::Read.on_slot(other))
-        );
-        assert!(
-            reached.allows(AccessMode::Write.on_slot(one))
-                && reached.allows(AccessMode::Write.into())
-        );
-        assert!(!reached.allows(AccessMode::Read.into()), "it may read what is written");
-        reached.add(AccessMode::Read.on_slot(other));
-        assert!(
-            !reached.allows(AccessMode::Write.on_slot(other))
-                && !reached.allows(AccessMode::Exclusive.into())
-        );
+        reached.add(Write.on_slot(one));
+        assert!(!reached.allows(Read.on_slot(one)) && reached.allows(Read.on_slot(other)));
+        assert!(reached.allows(Write.on_slot(one)) && reached.allows(Write.into()));
+        assert!(!reached.allows(Read.into()), "it may read what is written");
+        reached.add(Read.on_slot(other));
+        assert!(!reached.allows(Write.on_slot(other)) && !reached.allows(Exclusive.into()));
         reached.clear();
-        reached.add(AccessMode::Read.into());
-        assert!(
-            !reached.allows(AccessMode::Write.on_slot(one))
-                && reached.allows(AccessMode::Read.on_slot(one))
-        );
+        reached.add(Read.into());
+        assert!(!reached.allows(Write.on_slot(one)) && reached.allows(Read.on_slot(one)));
         reached.clear();
-        reached.add(AccessMode::Exclusive.into());
-        assert!(reached.is_exclusive() && !reached.allows(AccessMode::Read.on_slot(one)));
+        reached.add(Exclusive.into());
+        assert!(reached.is_exclusive() && !reached.allows(Read.on_slot(one)));
     }
 }

@@ -109,27 +109,15 @@ impl Steps<'_> {
     }
 
     pub(crate) fn send_after(&mut self, delay: Micros, step: Step, call: Rope, is_read: bool) {
-        self.requests.push(Request {
-            step,
-            call,
-            is_read,
-            sources: Vec::new(),
-            delay,
-            merge: None,
-        });
+        let request = Request { step, call, is_read, sources: Vec::new(), delay, merge: None };
+        self.requests.push(request);
     }
 
     /// Queues a whole transaction across groups, which may share its commit with others on the same keys.
     pub(crate) fn queue_mergeable(&mut self, call: Rope, merge: MergeInfo) {
         let (step, merge) = (Step { slot: merge.slots[0], tag: 0 }, Some(Box::new(merge)));
-        self.requests.push(Request {
-            step,
-            call,
-            is_read: false,
-            sources: Vec::new(),
-            delay: Micros(0),
-            merge,
-        });
+        let (sources, delay) = (Vec::new(), Micros(0));
+        self.requests.push(Request { step, call, is_read: false, sources, delay, merge });
     }
 
     pub(crate) fn last_request(&mut self) -> Option<&mut Request> {

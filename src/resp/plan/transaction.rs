@@ -150,13 +150,8 @@ impl Transaction {
     }
 
     pub(crate) fn into_exec(self, keyed_call: ExecCall, may_abort: bool) -> ExecProgress {
-        ExecProgress {
-            command_count: self.command_count,
-            answered_count: 0,
-            keyless_commands: self.keyless,
-            keyed_call,
-            may_abort,
-        }
+        let (command_count, keyless_commands) = (self.command_count, self.keyless);
+        ExecProgress { command_count, answered_count: 0, keyless_commands, keyed_call, may_abort }
     }
 }
 

@@ -259,28 +259,16 @@ mod tests {
             .into_iter()
             .chain([MemoryFull, DiskFull, NotANumber, Overflow, ValueTooLarge, Aborted])
             .chain([UnknownCommand, Malformed, Closed]);
-        let refusals = [
-            OverBudget,
-            OvertakenInPipeline,
-            QueueTimeout,
-            LockTimeout,
-            TooManyRounds,
-            BatchFailed,
-            TimerOnly,
-            NoScript,
-        ]
-        .into_iter()
-        .chain([NoRegistry, NoTxnSupport, TooLargeToCommit]);
+        let refusals = [OverBudget, OvertakenInPipeline, QueueTimeout, LockTimeout, TooManyRounds]
+            .into_iter()
+            .chain([BatchFailed, TimerOnly, NoScript, NoRegistry, NoTxnSupport, TooLargeToCommit]);
         let in_part = Failure::partly_executed(Executed::SomeKeys, Failure::Rejected(TimedOut));
         let others = [UNANSWERED_WRITE, BAD_REPLY, in_part, Failure::SlotElsewhere];
         for failure in
             rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused)).chain(others)
         {
-            assert_eq!(
-                Failure::from_error(failure.to_string()).code(),
-                failure.code(),
-                "{failure}"
-            );
+            let parsed_code = Failure::from_error(failure.to_string()).code();
+            assert_eq!(parsed_code, failure.code(), "{failure}");
         }
     }
 }

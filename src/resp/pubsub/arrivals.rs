@@ -43,10 +43,8 @@ impl PubSub {
             _ => Ok(Vec::with_capacity(length)),
         };
         let (channel, last_chunk_at) = (channel.to_vec(), cx.now);
-        self.incomplete.insert(
-            id,
-            PartialMessage { kind, channel, length, received: 0, bytes, last_chunk_at },
-        );
+        let message = PartialMessage { kind, channel, length, received: 0, bytes, last_chunk_at };
+        self.incomplete.insert(id, message);
         true
     }
 

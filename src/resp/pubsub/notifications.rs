@@ -31,11 +31,8 @@ pub(crate) fn format_event_classes(setting: Notifications) -> String {
 
 /// The letters of the classes of keyspace events, without the abbreviation `A`.
 pub(crate) fn event_letters(letters: u128) -> String {
-    ALL_EVENTS
-        .chars()
-        .chain(EXTRA_EVENT_LETTERS.chars())
-        .filter(|&it| letters >> u32::from(it) & 1 == 1)
-        .collect()
+    let all = ALL_EVENTS.chars().chain(EXTRA_EVENT_LETTERS.chars());
+    all.filter(|&it| letters >> u32::from(it) & 1 == 1).collect()
 }
 
 /// Whether a message is a keyspace event for a key whose master is another node.
@@ -60,11 +57,8 @@ impl PubSub {
         classes: u128,
     ) {
         let set_at = cx.wall_time().0.max(self.notifications.set_at.saturating_add(1));
-        let request = Request::Configure(Notifications {
-            set_at,
-            classes,
-            to_all_nodes: cx.listeners.has_plain(),
-        });
+        let to_all_nodes = cx.listeners.has_plain();
+        let request = Request::Configure(Notifications { set_at, classes, to_all_nodes });
         self.query_cluster_first(cx, inquiries, request.into());
     }
 }

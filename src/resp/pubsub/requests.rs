@@ -141,10 +141,10 @@ impl PubSub {
                 cx.complete_deferred(&awaited, |_, writer| match answers {
                     Some(answers) => format.write(answers, writer),
                     None if matches!(format, Format::LongMessageCount) => {
-                        writer.error(LONG_MESSAGE_UNSUPPORTED)
+                        writer.error(LONG_MESSAGE_UNSUPPORTED);
                     }
                     None => writer.error(VERSION_TOO_OLD),
-                })
+                });
             }
             Waiter::Broadcast(mut inquiry) => {
                 inquiry.merged = answers.and_then(<[Answer]>::first).cloned();

@@ -38,12 +38,8 @@ pub(super) struct SubscriptionFilter {
 
 impl Default for SubscriptionFilter {
     fn default() -> Self {
-        Self {
-            announced: ChannelFilter::ALL,
-            confirmed: ChannelFilter::ALL,
-            waiting_commands: 0,
-            unmatched_count: 0,
-        }
+        let (announced, confirmed) = (ChannelFilter::ALL, ChannelFilter::ALL);
+        Self { announced, confirmed, waiting_commands: 0, unmatched_count: 0 }
     }
 }
 

@@ -98,11 +98,8 @@ impl AtomicJob {
         let mut head = [sources, Kind::Local.head(), self.call_prefix()].concat();
         let is_across = work.has_trait(Traits::KEYSPACE) || !is_one_slot(&work.slots);
         Scope { is_across, ..Scope::default() }.write(&mut head);
-        steps.send(
-            Step { slot: work.slots[0], tag: 0 },
-            work.call_with_prefix(head),
-            work.is_read(),
-        );
+        let step = Step { slot: work.slots[0], tag: 0 };
+        steps.send(step, work.call_with_prefix(head), work.is_read());
         steps.last_request().expect("sent just now").sources = lent;
     }
 
@@ -116,10 +113,8 @@ impl AtomicJob {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
             let is_guarded = primary.is_some() || !work.watched_keys.is_empty();
             let is_pipelined = self.plan.is_pipelined();
-            steps.queue_mergeable(
-                call,
-                MergeInfo { slots, sources, method, is_guarded, primary, is_pipelined },
-            );
+            let merge = MergeInfo { slots, sources, method, is_guarded, primary, is_pipelined };
+            steps.queue_mergeable(call, merge);
             self.phase = Phase::SharedCommit;
             return;
         }

@@ -30,14 +30,9 @@ impl MultiSlotJob {
         steps: &mut Steps<'_>,
     ) -> Self {
         let can_throttle = plan.is_exclusive;
-        let mut job = Self {
-            coordination,
-            fallback_work: None,
-            can_throttle,
-            reply_shape,
-            command: None,
-            outcome: None,
-        };
+        let (fallback_work, command, outcome) = (None, None, None);
+        let mut job =
+            Self { coordination, fallback_work, can_throttle, reply_shape, command, outcome };
         if let Route::OneGroup(CallKind::MultiSlot { may_split }) = plan.route {
             steps.send(Step { slot: work.slots[0], tag: 0 }, work.to_call(), work.is_read());
             job.fallback_work = may_split.then_some(work);

@@ -210,14 +210,10 @@ fn submit_request(
 }
 
 /// Answers a multi-step command and resumes its connection. The reply of a blocking pop is returned instead.
-fn answer_client(
-    cx: &mut Context,
-    in_flight: &mut RunningJob,
-    pending: &Pending,
-) -> Option<PopReply> {
+fn answer_client(cx: &mut Context, job: &mut RunningJob, pending: &Pending) -> Option<PopReply> {
     let (end, elapsed) = (cx.wall_time(), cx.now.since(pending.start));
     let mut state = cx.connections.take_out(pending.connection)?;
-    let reply = in_flight.finish(&mut state);
+    let reply = job.finish(&mut state);
     if let Some(popped) = state.prefetch.as_mut().and_then(|it| it.pop_reply.take()) {
         state.blocking.last_pop_slot = popped.source_slot();
         cx.connections.put_back(state);
@@ -225,12 +221,8 @@ fn answer_client(
     }
     state.complete_with(pending.index, pending.no_reply, reply);
     if state.prefetch.is_none() {
-        cx.stats.record_completed(
-            &mut state,
-            pending.index,
-            pending.command,
-            Timing { end, elapsed },
-        );
+        let timing = Timing { end, elapsed };
+        cx.stats.record_completed(&mut state, pending.index, pending.command, timing);
     }
     cx.connections.put_back(state);
     cx.resume_connection(pending.connection);

@@ -35,10 +35,8 @@ impl Router {
             let sighting =
                 self.unfinished_txns.entry((left.transaction.nonce, left.held)).or_insert(new);
             sighting.last_seen = cx.now;
-            let (age, delay) = (
-                cx.now.since(sighting.first_seen),
-                if leads { 0 } else { FOLLOWER_RESOLVE_DELAY.0 },
-            );
+            let age = cx.now.since(sighting.first_seen);
+            let delay = if leads { 0 } else { FOLLOWER_RESOLVE_DELAY.0 };
             oldest = if leads && left.held.is_some() { oldest.max(age) } else { oldest };
             if age.0 >= u64::from(left.transaction.lease_ms) * 1_000 + delay
                 && sighting
@@ -57,7 +55,7 @@ impl Router {
         let held: SlotSet =
             seen.iter().filter_map(|(left, leads)| left.held.filter(|_| *leads)).collect();
         self.coordination.update_totals(|it| {
-            (it.held_slots, it.oldest_hold_ms) = (held.len().into(), oldest.0 / 1_000)
+            (it.held_slots, it.oldest_hold_ms) = (held.len().into(), oldest.0 / 1_000);
         });
     }
 }

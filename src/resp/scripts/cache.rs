@@ -35,11 +35,8 @@ impl Cache {
         if self.bytes > CACHE_BYTES_MAX {
             self.clear();
         }
-        let program = Program {
-            source: ScriptSource::new(source),
-            function: None,
-            flags: sunstar_lua::flags_of(source)?,
-        };
+        let flags = sunstar_lua::flags_of(source)?;
+        let program = Program { source: ScriptSource::new(source), function: None, flags };
         self.bytes += source.len() + SCRIPT_OVERHEAD;
         self.by_sha.insert(program.source.name, program.clone());
         self.by_source.insert(program.source.text.clone(), program.clone());

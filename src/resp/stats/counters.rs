@@ -177,12 +177,8 @@ impl Statistics {
     /// Resets the counters. Expired and evicted keys are counted from these `figures` on.
     pub(crate) fn reset(&mut self, figures: &NodeStats) {
         let (expired_keys, evicted_keys) = (figures.expired_keys, figures.evicted_keys);
-        *self = Self {
-            rate_baseline: (Sample::default(), self.rate_baseline.1),
-            expired_keys,
-            evicted_keys,
-            ..Self::new()
-        };
+        let rate_baseline = (Sample::default(), self.rate_baseline.1);
+        *self = Self { rate_baseline, expired_keys, evicted_keys, ..Self::new() };
     }
 
     #[inline]

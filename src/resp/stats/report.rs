@@ -55,10 +55,8 @@ impl Report {
         self.clients += other.clients;
         self.blocked_clients += other.blocked_clients;
         self.client_bytes += other.client_bytes;
-        self.max_buffers = (
-            self.max_buffers.0.max(other.max_buffers.0),
-            self.max_buffers.1.max(other.max_buffers.1),
-        );
+        self.max_buffers.0 = self.max_buffers.0.max(other.max_buffers.0);
+        self.max_buffers.1 = self.max_buffers.1.max(other.max_buffers.1);
         self.watches = (self.watches.0 + other.watches.0, self.watches.1 + other.watches.1);
         self.tracking.clients += other.tracking.clients;
         self.tracking.keys += other.tracking.keys;

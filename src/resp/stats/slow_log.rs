@@ -51,16 +51,12 @@ impl SlowLog {
         args: LogArgs,
         max: u64,
     ) {
-        let Client { address, ref name, .. } = *client;
-        let name = name[..name.len().min(CLIENT_NAME_MAX)].to_vec();
-        self.commands.push_back(SlowCommand {
-            id: self.next_id,
-            time: end,
-            duration: elapsed,
-            args,
-            client_address: address,
-            client_name: name,
-        });
+        let Client { address: client_address, ref name, .. } = *client;
+        let client_name = name[..name.len().min(CLIENT_NAME_MAX)].to_vec();
+        let id = self.next_id;
+        let command =
+            SlowCommand { id, time: end, duration: elapsed, args, client_address, client_name };
+        self.commands.push_back(command);
         self.next_id += self.id_step;
         while self.commands.len() as u64 > max {
             self.commands.pop_front();

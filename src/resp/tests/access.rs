@@ -40,21 +40,24 @@ fn harness_with_user(rules: &str) -> (Harness, ConnectionId, ConnectionId) {
     (door, admin, user)
 }
 
+/// Returns the name and a shortest request of every command that normally needs a login.
+pub(super) fn commands_needing_login() -> impl Iterator<Item = (&'static str, String)> {
+    let exempt = |it: &Command| ["auth", "hello", "quit", "reset"].contains(&it.name);
+    Command::all_with_subcommands().filter(move |it| !it.is_container() && !exempt(it)).map(|it| {
+        let words = it.name.replace('|', " ");
+        let missing = it.arity.unsigned_abs() as usize - words.split(' ').count();
+        (it.name, format!("{words}{}\r\n", " 1".repeat(missing)))
+    })
+}
+
 #[test]
 fn all_but_four_commands_need_a_login_and_permission() {
     let (mut door, _, user) = harness_with_user("~*");
     let stranger = door.connect(3);
-    let guarded = Command::all_with_subcommands()
-        .filter(|it| !["auth", "hello", "quit", "reset"].contains(&it.name));
-    for called in guarded.filter(|it| !it.is_container()) {
-        let name = called.name.replace('|', " ");
-        let missing = called.arity.unsigned_abs() as usize - name.split(' ').count();
-        let line = format!("{name}{}\r\n", " 1".repeat(missing));
+    for (name, line) in commands_needing_login() {
         assert_eq!(door.send(stranger, &line), "-NOAUTH Authentication required.\r\n", "{line}");
-        assert_eq!(
-            door.send(user, &line),
-            format!("-NOPERM User u has no permissions to run the '{}' command\r\n", called.name)
-        );
+        let denied = format!("-NOPERM User u has no permissions to run the '{name}' command\r\n");
+        assert_eq!(door.send(user, &line), denied);
     }
 }
 
@@ -73,21 +76,16 @@ fn a_keyspace_command_in_once_needs_its_own_permission() {
     assert!(denied.starts_with("-NOPERM") && denied.contains("'flushall'"), "{denied}");
     assert!(!door.send(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
     let (mut door, _, user) = harness_with_user("~k +@all -swapdb");
-    assert!(door.send(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
+    door.check_prefix(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n", "-NOPERM");
 }
 
 #[test]
 fn an_unauthenticated_client_gets_little_memory_and_time() {
     let (mut door, ..) = harness_with_user("");
     let [many, long, silent] = [3, 4, 5].map(|id| door.connect(id));
-    assert_eq!(
-        door.send(many, "*11\r\n"),
-        "-ERR Protocol error: unauthenticated multibulk length\r\n"
-    );
-    assert_eq!(
-        door.send(long, "*1\r\n$16385\r\n"),
-        "-ERR Protocol error: unauthenticated bulk length\r\n"
-    );
+    let error = |kind| format!("-ERR Protocol error: unauthenticated {kind} length\r\n");
+    assert_eq!(door.send(many, "*11\r\n"), error("multibulk"));
+    assert_eq!(door.send(long, "*1\r\n$16385\r\n"), error("bulk"));
     door.gateway.tick(door.now + Micros::from_secs(31));
     door.drain_outputs();
     assert_eq!(door.closed, [many, long, silent]);
@@ -105,12 +103,9 @@ fn changes_reach_open_connections_and_queued_commands() {
     let (mut door, admin, user) = harness_with_user("~a* +@all");
     assert_eq!(door.send(user, "MULTI\r\nSET a 1\r\n"), "+OK\r\n+QUEUED\r\n");
     door.send(admin, "ACL SETUSER u -set\r\n");
-    assert!(
-        door.send(user, "EXEC\r\n")
-            .starts_with("-EXECABORT Transaction discarded because of: NOPERM")
-    );
+    door.check_prefix(user, "EXEC\r\n", "-EXECABORT Transaction discarded because of: NOPERM");
     for inside in ["SET a 1", "GET {a}b"] {
-        assert!(door.send(user, &format!("ONCE a token 1 {inside}\r\n")).starts_with("-NOPERM"));
+        door.check_prefix(user, &format!("ONCE a token 1 {inside}\r\n"), "-NOPERM");
     }
     assert_eq!(door.send(admin, "GET a\r\nACL DELUSER u nobody\r\n"), "$-1\r\n:1\r\n");
     assert_eq!(door.closed, [user]);
@@ -120,12 +115,12 @@ fn changes_reach_open_connections_and_queued_commands() {
 fn a_command_held_by_a_partition_is_checked_against_new_users() {
     let (mut door, _, user) = harness_with_user("~* +@all");
     door.install_users(&UserTable::default(), Freshness::Unconfirmed);
-    assert!(door.send(user, "PING\r\nACL SETUSER x\r\n").starts_with("+PONG\r\n-CLUSTERDOWN"));
+    door.check_prefix(user, "PING\r\nACL SETUSER x\r\n", "+PONG\r\n-CLUSTERDOWN");
     door.install_users(&UserTable::default(), Freshness::Outdated);
     door.gateway.on_input(user, b"SET k 1\r\n", door.now);
     door.drain_outputs();
     door.edit_users(&Edit::Set("u".into(), vec!["-set".into()])).unwrap();
-    assert!(door.send(user, "").starts_with("-NOPERM"));
+    door.check_prefix(user, "", "-NOPERM");
 }
 
 #[test]
@@ -151,10 +146,8 @@ fn acl_pubsub_default_applies_to_new_and_reset_users() {
         let line = list.lines().find(|it| it.starts_with(&format!("user {name} "))).expect(&list);
         line.split([' ', '(']).filter(|it| it.starts_with('&')).collect::<Vec<_>>().join(" ")
     };
-    assert_eq!(
-        ["u", "new", "narrow", "cleared", "late"].map(channels),
-        ["", "&*", "&a &*", "&*", ""]
-    );
+    let users = ["u", "new", "narrow", "cleared", "late"];
+    assert_eq!(users.map(channels), ["", "&*", "&a &*", "&*", ""]);
 }
 
 #[test]
@@ -208,20 +201,12 @@ fn native_calls_cannot_hide_a_command_or_a_key() {
     let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
     let mut passes = |kind, key: &[u8], value: &[u8]| {
         let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
-        builder.push(&Operation {
-            sequence: Sequence(1),
-            kind,
-            flags: 0,
-            key,
-            value,
-            expected: b"",
-        });
+        let sequence = Sequence(1);
+        builder.push(&Operation { sequence, kind, flags: 0, key, value, expected: b"" });
         builder.encode_write(1, GroupId(1), SessionId(1), Sequence(1), &mut frame);
         let frame = AlignedBuf::copy_of(&frame);
-        !matches!(
-            client.authorize(&mut guard, &scan_trusted(&frame).unwrap(), Time(0)).unwrap(),
-            FrameDecision::Refused(_)
-        )
+        let decision = client.authorize(&mut guard, &scan_trusted(&frame).unwrap(), Time(0));
+        !matches!(decision.unwrap(), FrameDecision::Refused(_))
     };
     let blind =
         (0..=u8::MAX).map(OperationKind::from_number).filter(|&kind| passes(kind, b"w", b""));
@@ -233,11 +218,8 @@ fn native_calls_cannot_hide_a_command_or_a_key() {
         ("BLOCK START id BLOCK START id BLPOP a 0", false),
         ("BLOCK SUSPEND id", false),
     ] {
-        assert_eq!(
-            passes(OperationKind::Call, b"a", &call_of(line.split(' '))),
-            expected,
-            "{line}"
-        );
+        let is_allowed = passes(OperationKind::Call, b"a", &call_of(line.split(' ')));
+        assert_eq!(is_allowed, expected, "{line}");
     }
     for (line, expected) in [
         ("ZUNIONSTORE w 2 a a2 WEIGHTS 1 2", true),
@@ -260,12 +242,8 @@ fn native_calls_cannot_hide_a_command_or_a_key() {
         let call = call_of(line.split(' '));
         let once = [call_of(["ONCE", "a", "token", "1"]), call.clone()].concat();
         for value in [call_of([b"EXEC", &b"0"[..], &call]), once, call] {
-            assert_eq!(
-                passes(OperationKind::Call, b"a", &value),
-                expected,
-                "{}",
-                value.escape_ascii()
-            );
+            let is_allowed = passes(OperationKind::Call, b"a", &value);
+            assert_eq!(is_allowed, expected, "{}", value.escape_ascii());
         }
     }
 }

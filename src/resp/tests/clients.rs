@@ -1,14 +1,11 @@
 //! Tests of the `CLIENT` commands.
 
-use sunstar_base::ConnectionId;
-use sunstar_fake_cluster::cluster::Faults;
-
-use super::{Harness, test_view};
+use super::*;
 
 #[test]
 fn errors_of_client_are_those_of_redis() {
     let (mut door, client) = Harness::with_client();
-    for (said, heard) in [
+    let cases = [
         ("KILL ID 0", "-ERR client-id should be greater than 0"),
         ("KILL ID 1 TYPE foo", "-ERR Unknown client type 'foo'"),
         ("KILL USER nosuch", "-ERR No such user 'nosuch'"),
@@ -49,13 +46,8 @@ fn errors_of_client_are_those_of_redis() {
         ),
         ("SETINFO foo x", "-ERR Unrecognized option 'foo'"),
         ("REPLY", "-ERR wrong number of arguments for 'client|reply' command"),
-    ] {
-        assert_eq!(
-            door.send(client, &format!("CLIENT {said}\r\n")),
-            format!("{heard}\r\n"),
-            "{said}"
-        );
-    }
+    ];
+    door.check_subcommands(client, "CLIENT", &cases);
     let heard = door.send(client, "CLIENT TRACKINGINFO\r\n");
     let expected =
         "*6\r\n$5\r\nflags\r\n*1\r\n$3\r\noff\r\n$8\r\nredirect\r\n:-1\r\n$8\r\nprefixes\r\n*0\r\n";
@@ -64,8 +56,7 @@ fn errors_of_client_are_those_of_redis() {
 
 #[test]
 fn filters_choose_the_clients_that_meet_all_of_them() {
-    let mut door = Harness::new(Faults::default());
-    let [a, b, c] = [1, 2, 3].map(|number| door.connect(number));
+    let (mut door, [a, b, c]) = Harness::with_clients();
     door.send(a, "CLIENT SETNAME a\r\n");
     door.send(b, "CLIENT SETNAME b\r\nCLIENT SETINFO LIB-NAME py\r\nCLIENT CAPA redirect\r\n");
     door.send(c, "CLIENT SETNAME c\r\nCLIENT NO-EVICT ON\r\nCLIENT NO-TOUCH ON\r\n");
@@ -103,21 +94,20 @@ fn client_reply_skip_applies_to_one_command() {
 fn only_the_default_user_exists_at_first() {
     let (mut door, client) = Harness::with_client();
     let secret = "a5".repeat(32);
-    for (said, heard) in [
-        ("WHOAMI", "$7\r\ndefault".to_owned()),
-        ("USERS", "*1\r\n$7\r\ndefault".to_owned()),
-        ("GETUSER nobody", "$-1".to_owned()),
-        ("GENPASS", format!("$64\r\n{secret}")),
-        ("GENPASS 5", "$2\r\na5".to_owned()),
-        ("DRYRUN default GET k", "+OK".to_owned()),
-        ("DRYRUN default GET", "-ERR wrong number of arguments for 'get' command".to_owned()),
-        ("DRYRUN me GET k", "-ERR User 'me' not found".to_owned()),
-        ("CAT nosuch", "-ERR Unknown category 'nosuch'".to_owned()),
-        ("LOG", "*0".to_owned()),
-        ("SETUSER x", "+OK".to_owned()),
-    ] {
-        assert_eq!(door.send(client, &format!("ACL {said}\r\n")), format!("{heard}\r\n"), "{said}");
-    }
+    let cases: &[(&str, &str)] = &[
+        ("WHOAMI", "$7\r\ndefault"),
+        ("USERS", "*1\r\n$7\r\ndefault"),
+        ("GETUSER nobody", "$-1"),
+        ("GENPASS", &format!("$64\r\n{secret}")),
+        ("GENPASS 5", "$2\r\na5"),
+        ("DRYRUN default GET k", "+OK"),
+        ("DRYRUN default GET", "-ERR wrong number of arguments for 'get' command"),
+        ("DRYRUN me GET k", "-ERR User 'me' not found"),
+        ("CAT nosuch", "-ERR Unknown category 'nosuch'"),
+        ("LOG", "*0"),
+        ("SETUSER x", "+OK"),
+    ];
+    door.check_subcommands(client, "ACL", cases);
     let inside = door.send(client, "ACL CAT dangerous\r\n");
     assert!(inside.contains("client|kill") && !inside.contains("client|id"), "{inside}");
 }
@@ -126,7 +116,7 @@ fn only_the_default_user_exists_at_first() {
 #[test]
 fn advertised_addresses_follow_the_clients_listener() {
     let mut door = Harness::new(Faults::default());
-    let mut view = test_view(|group| Some(u64::from(group)));
+    let mut view = spread_view();
     for (node, known) in &mut view.nodes {
         // Node 3 has only one address.
         known.resp_address = Some(match node.0 {

@@ -37,52 +37,42 @@ fn errors_of_tracking_are_those_of_redis() {
         )
     };
     let overlap = "Prefixes for a single client must not overlap.";
-    for (said, heard) in [
-        ("TRACKING maybe", "-ERR syntax error".to_owned()),
-        ("TRACKING ON foo", "-ERR syntax error".to_owned()),
-        ("TRACKING ON PREFIX", "-ERR syntax error".to_owned()),
-        ("TRACKING ON PREFIX a", "-ERR PREFIX option requires BCAST mode to be enabled".to_owned()),
-        (
-            "TRACKING ON BCAST OPTIN",
-            "-ERR OPTIN and OPTOUT are not compatible with BCAST".to_owned(),
-        ),
-        (
-            "TRACKING ON OPTOUT OPTIN",
-            "-ERR You can't specify both OPTIN mode and OPTOUT mode".to_owned(),
-        ),
+    let cases: &[(&str, &str)] = &[
+        ("TRACKING maybe", "-ERR syntax error"),
+        ("TRACKING ON foo", "-ERR syntax error"),
+        ("TRACKING ON PREFIX", "-ERR syntax error"),
+        ("TRACKING ON PREFIX a", "-ERR PREFIX option requires BCAST mode to be enabled"),
+        ("TRACKING ON BCAST OPTIN", "-ERR OPTIN and OPTOUT are not compatible with BCAST"),
+        ("TRACKING ON OPTOUT OPTIN", "-ERR You can't specify both OPTIN mode and OPTOUT mode"),
         (
             "TRACKING ON BCAST PREFIX ab PREFIX a",
-            format!("-ERR Prefix 'ab' overlaps with another provided prefix 'a'. {overlap}"),
+            &format!("-ERR Prefix 'ab' overlaps with another provided prefix 'a'. {overlap}"),
         ),
-        ("GETREDIR", ":-1".to_owned()),
-        ("TRACKING ON BCAST PREFIX b PREFIX a NOLOOP", "+OK".to_owned()),
-        ("GETREDIR", ":0".to_owned()),
+        ("GETREDIR", ":-1"),
+        ("TRACKING ON BCAST PREFIX b PREFIX a NOLOOP", "+OK"),
+        ("GETREDIR", ":0"),
         (
             "TRACKING ON BCAST PREFIX ab",
-            format!("-ERR Prefix 'ab' overlaps with an existing prefix 'a'. {overlap}"),
+            &format!("-ERR Prefix 'ab' overlaps with an existing prefix 'a'. {overlap}"),
         ),
-        ("TRACKING ON", switch("BCAST mode on/off")),
-        ("TRACKING OFF", "+OK".to_owned()),
-        ("TRACKING ON OPTIN", "+OK".to_owned()),
-        ("TRACKING ON OPTOUT", switch("OPTIN/OPTOUT mode")),
-        ("CACHING maybe", "-ERR syntax error".to_owned()),
+        ("TRACKING ON", &switch("BCAST mode on/off")),
+        ("TRACKING OFF", "+OK"),
+        ("TRACKING ON OPTIN", "+OK"),
+        ("TRACKING ON OPTOUT", &switch("OPTIN/OPTOUT mode")),
+        ("CACHING maybe", "-ERR syntax error"),
         (
             "CACHING NO",
-            "-ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."
-                .to_owned(),
+            "-ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
         ),
-        ("CACHING YES", "+OK".to_owned()),
-    ] {
-        let reply = door.send(client, &format!("CLIENT {said}\r\n"));
-        assert_eq!(reply, format!("{heard}\r\n"), "{said}");
-    }
+        ("CACHING YES", "+OK"),
+    ];
+    door.check_subcommands(client, "CLIENT", cases);
     let heard = door.send(client, "CLIENT TRACKINGINFO\r\n");
     let flags = "%3\r\n$5\r\nflags\r\n~3\r\n$2\r\non\r\n$5\r\noptin\r\n$11\r\ncaching-yes\r\n";
     assert_eq!(heard, format!("{flags}$8\r\nredirect\r\n:0\r\n$8\r\nprefixes\r\n*0\r\n"));
     let list = door.send(client, "CLIENT LIST\r\n");
     assert!(list.contains(" flags=t ") && list.contains(" redir=0 resp=3 "), "{list}");
-    let info = door.send(client, "INFO clients\r\n");
-    assert!(info.contains("tracking_clients:1\r\n"), "{info}");
+    door.check_contains(client, "INFO clients\r\n", "tracking_clients:1\r\n");
 }
 
 /// The gateway cannot know whether the read's reply predates the change.
@@ -146,10 +136,7 @@ fn a_change_on_one_core_invalidates_on_all_cores() {
     // A client that has stopped tracking gets no invalidations, and neither does its core.
     node.send(0, clients[0], "GET a\r\nRESET\r\n");
     node.send(1, clients[1], "GET a\r\n");
-    assert_eq!(
-        tell(&mut node, vec![key_change(b"a")]),
-        [String::new(), invalidation("a"), String::new()]
-    );
+    assert_eq!(tell(&mut node, vec![key_change(b"a")]), ["", &invalidation("a"), ""]);
     node.cores[2].gateway.on_keys_changed(vec![key_change(b"a")]);
     node.cores[2].drain_outputs();
     assert_eq!(node.cores[2].core_messages.len(), 1, "for core 1");

@@ -1,9 +1,6 @@
 //! Tests that node-wide commands behave the same on every core.
 
-use sunstar_base::{ConnectionId, Micros};
-use sunstar_fake_cluster::cluster::Faults;
-
-use super::Harness;
+use super::*;
 
 /// The gateways of a node's cores, each with its own fake cluster.
 pub(super) struct Node {
@@ -43,8 +40,7 @@ impl Node {
 
     pub(super) fn advance_time(&mut self, span: Micros) {
         for door in &mut self.cores {
-            door.now = door.now + span;
-            door.gateway.tick(door.now);
+            door.tick_after(span);
         }
         self.run_until_idle();
     }
@@ -61,10 +57,8 @@ fn clients_of_all_cores_are_listed_and_closed() {
     assert!(list.contains(" name=b ") && list.contains(" cmd=client|setname "), "{list}");
     let one = node.send(0, clients[0], "CLIENT LIST ID 2 9\r\n");
     assert_eq!(one.matches("id=").count(), 1, "{one}");
-    assert_eq!(
-        node.send(0, clients[0], "CLIENT KILL ID 2\r\nCLIENT KILL ID 2\r\n"),
-        ":1\r\n:0\r\n"
-    );
+    let killed = node.send(0, clients[0], "CLIENT KILL ID 2\r\nCLIENT KILL ID 2\r\n");
+    assert_eq!(killed, ":1\r\n:0\r\n");
     assert_eq!(node.cores[1].closed, [clients[1]]);
     // The calling client is spared unless it passes `SKIPME no`, in which case it gets its reply first.
     assert_eq!(node.send(0, clients[0], "CLIENT KILL TYPE normal\r\n"), ":1\r\n");

@@ -1,8 +1,6 @@
 //! A gateway that is ticked only at its deadlines.
 
-use sunstar_base::{Micros, Time};
-
-use super::Harness;
+use super::*;
 
 /// Ticks at each deadline until `is_done`, and returns the time that passed.
 fn sleep_until(door: &mut Harness, is_done: fn(&Harness) -> bool) -> Micros {

@@ -41,8 +41,7 @@ fn every_command_survives_extreme_arguments() {
             door.gateway.on_input(client, &request, door.now);
             door.drain_outputs();
         }
-        door.now = door.now + Micros::from_secs(60);
-        door.gateway.tick(door.now);
+        door.tick_after(Micros::from_secs(60));
         door.drain_outputs();
         let client = door.connect(99);
         let heard = door.send(client, "PING\r\n");
@@ -63,15 +62,12 @@ fn a_huge_soft_limit_duration_does_not_overflow() {
 
 #[test]
 fn the_total_call_time_does_not_overflow() {
-    let mut door = Harness::new(Faults::default());
-    let (client, get) = (door.connect(1), sunstar_commands::Id::GET.command());
+    let (mut door, client) = Harness::with_client();
+    let get = sunstar_commands::Id::GET.command();
     for _ in 0..2 {
         door.gateway.cx.stats.statistics.record_call(get, Micros(u64::MAX - 1), false, true);
     }
-    assert!(
-        door.send(client, "INFO all\r\n")
-            .contains("cmdstat_get:calls=2,usec=18446744073709551615,")
-    );
+    door.check_contains(client, "INFO all\r\n", "cmdstat_get:calls=2,usec=18446744073709551615,");
 }
 
 #[test]
@@ -82,10 +78,8 @@ fn short_commands_leave_no_long_replies_or_records() {
         assert!(heard.starts_with("-ERR at most 1024"), "{heard:.99}");
     }
     let name = "n".repeat(60_000);
-    door.send(
-        client,
-        &format!("CLIENT SETNAME {name}\r\nCONFIG SET slowlog-log-slower-than 0\r\n"),
-    );
+    let setup = format!("CLIENT SETNAME {name}\r\nCONFIG SET slowlog-log-slower-than 0\r\n");
+    door.send(client, &setup);
     door.send(client, "AUTH nobody wrong\r\n");
     for (question, part) in [("SLOWLOG GET 1\r\n", "AUTH"), ("ACL LOG\r\n", "nobody")] {
         let heard = door.send(client, question);

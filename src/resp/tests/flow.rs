@@ -1,26 +1,19 @@
 //! Clients that write their whole pipeline before they read, and those that read slowly.
 
-use sunstar_base::{ConnectionId, Micros};
-use sunstar_fake_cluster::cluster::Faults;
-
-use super::Harness;
-use super::sizes::{bulk_string, encode};
-
-const MIB: usize = 1 << 20;
+use super::*;
 
 /// Returns a gateway, a client that reads nothing, and the expected reply to `GET k`.
 fn harness_with_stuck_client() -> (Harness, ConnectionId, String) {
-    let mut door = Harness::new(Faults::default());
-    let (client, value) = (door.connect(1), "v".repeat(4_000));
+    let (mut door, client) = Harness::with_client();
+    let value = "v".repeat(4_000);
     assert_eq!(door.send(client, &encode(&["SET", "k", &value])), "+OK\r\n");
     door.unread_bytes.insert(client, 0);
-    (door, client, bulk_string(&value))
+    (door, client, bulk(&value))
 }
 
 impl Harness {
-    fn advance_millis(&mut self, millis: u64) {
-        self.now = self.now + Micros::from_millis(millis);
-        self.gateway.tick(self.now);
+    pub(super) fn advance_millis(&mut self, millis: u64) {
+        self.tick_after(Micros::from_millis(millis));
         self.run_until_idle();
     }
 
@@ -42,7 +35,7 @@ impl Harness {
         })
     }
 
-    fn read_all(&mut self, client: ConnectionId) -> String {
+    pub(super) fn read_all(&mut self, client: ConnectionId) -> String {
         self.unread_bytes.remove(&client);
         self.gateway.set_unsent_bytes(client, 0, self.now);
         self.run_until_idle();

@@ -1,9 +1,6 @@
 //! Tests of the limits on the number of clients, their idle time and their unread output.
 
-use sunstar_base::Micros;
-use sunstar_fake_cluster::cluster::Faults;
-
-use super::Harness;
+use super::*;
 use crate::UNREAD_MAX;
 
 #[test]
@@ -11,7 +8,7 @@ fn a_client_beyond_maxclients_gets_an_error_and_is_closed() {
     let (mut door, first) = Harness::with_client();
     door.send(first, "CONFIG SET maxclients 2\r\n");
     let address = "127.0.0.1:5000".parse().expect("an address");
-    let other = sunstar_base::ConnectionId(2);
+    let other = ConnectionId(2);
     // Clients on other cores count towards `maxclients` too.
     door.gateway.on_connect(other, (address, address), 1, door.now);
     let heard = door.send(other, "PING\r\n");
@@ -19,13 +16,12 @@ fn a_client_beyond_maxclients_gets_an_error_and_is_closed() {
     assert_eq!(door.closed, [other]);
     let third = door.connect(3);
     assert_eq!(door.send(third, "PING\r\n"), "+PONG\r\n");
-    assert!(door.send(first, "INFO stats\r\n").contains("rejected_connections:1"));
+    door.check_contains(first, "INFO stats\r\n", "rejected_connections:1");
 }
 
 #[test]
 fn an_idle_client_is_closed_after_the_timeout() {
-    let mut door = Harness::new(Faults::default());
-    let [silent, busy] = [1, 2].map(|client| door.connect(client));
+    let (mut door, [silent, busy]) = Harness::with_clients();
     door.send(silent, "CONFIG SET timeout 10\r\n");
     for _ in 0..12 {
         door.now = door.now + Micros::from_secs(1);
@@ -41,7 +37,7 @@ fn an_idle_client_is_closed_after_the_timeout() {
 fn commands_wait_for_replies_to_be_read() {
     let (mut door, client) = Harness::with_client();
     let value = "x".repeat(100 << 10);
-    let whole = format!("${}\r\n{value}\r\n", value.len());
+    let whole = bulk(&value);
     assert_eq!(door.send(client, &format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n{whole}")), "+OK\r\n");
     door.unread_bytes.insert(client, 0);
     let heard = door.send(client, &"GET k\r\n".repeat(100));
@@ -74,8 +70,7 @@ fn the_number_of_reads_in_flight_is_bounded() {
 
 #[test]
 fn a_client_above_its_output_limit_is_disconnected() {
-    let mut door = Harness::new(Faults::default());
-    let [hard, soft, quick] = [1, 2, 3].map(|client| door.connect(client));
+    let (mut door, [hard, soft, quick]) = Harness::with_clients();
     let limits = "CONFIG SET client-output-buffer-limit \"normal 2000 1000 3\"\r\n";
     assert_eq!(door.send(quick, limits), "+OK\r\n");
     door.gateway.set_unsent_bytes(hard, 2_001, door.now);
@@ -98,13 +93,11 @@ fn a_client_above_its_output_limit_is_disconnected() {
 /// An output limit above the default backpressure threshold must still be reachable.
 #[test]
 fn a_client_that_keeps_sending_reaches_a_high_output_limit() {
-    let mut door = Harness::new(Faults::default());
-    let [client, other] = [1, 2].map(|client| door.connect(client));
+    let (mut door, [client, other]) = Harness::with_clients();
     let limits = "CONFIG SET client-output-buffer-limit \"normal 4mb 2mb 60\"\r\n";
     assert_eq!(door.send(other, limits), "+OK\r\n");
     let value = "x".repeat(100 << 10);
-    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
-    assert_eq!(door.send(client, &set), "+OK\r\n");
+    assert_eq!(door.send(client, &encode(&["SET", "k", &value])), "+OK\r\n");
     door.unread_bytes.insert(client, 0);
     door.send(client, &"GET k\r\n".repeat(100));
     assert_eq!(door.closed, [client]);
@@ -115,27 +108,23 @@ fn a_client_that_keeps_sending_reaches_a_high_output_limit() {
 /// A web page can make a browser send any body, but the HTTP headers before it are recognizable.
 #[test]
 fn an_http_request_is_closed_before_its_body_runs() {
-    for (number, (before, request)) in [
+    for (before, request) in [
         ("", "POST / HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 9\r\n\r\n"),
         ("", "post / http/1.1\r\n\r\n"),
         ("", "PUT /x HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n"),
         ("+PONG\r\n+PONG\r\n", "PING\r\nPING\r\nPOST / HTTP/1.1\r\n\r\n"),
-    ]
-    .into_iter()
-    .enumerate()
-    {
+    ] {
         for piece in [1, 7, 1_000] {
-            let mut door = Harness::new(Faults::default());
-            let [page, other] = [1, 2].map(|client| door.connect(client));
+            let (mut door, [page, other]) = Harness::with_clients();
             let mut heard = String::new();
             for piece in format!("{request}INCR n\r\n").as_bytes().chunks(piece) {
                 if door.closed.is_empty() {
                     heard.push_str(&door.send(page, std::str::from_utf8(piece).expect("text")));
                 }
             }
-            assert!(heard.starts_with(before), "{number}: {heard}");
-            assert_eq!(door.closed, [page], "{number}");
-            assert_eq!(door.send(other, "GET n\r\n"), "$-1\r\n", "{number}");
+            assert!(heard.starts_with(before), "{request}: {heard}");
+            assert_eq!(door.closed, [page], "{request}");
+            assert_eq!(door.send(other, "GET n\r\n"), "$-1\r\n", "{request}");
         }
     }
 }
@@ -143,8 +132,7 @@ fn an_http_request_is_closed_before_its_body_runs() {
 /// If a client disconnects with a command in flight, the command still runs, and no state is left behind.
 #[test]
 fn a_client_that_disconnects_early_leaves_no_state() {
-    let mut door = Harness::new(Faults::default());
-    let [client, other] = [1, 2].map(|client| door.connect(client));
+    let (mut door, [client, other]) = Harness::with_clients();
     assert_eq!(door.send(client, "SET k 1\r\n"), "+OK\r\n");
     door.is_partitioned = true;
     door.send(client, "INCR k\r\nGET k\r\n");

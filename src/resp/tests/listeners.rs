@@ -7,7 +7,7 @@ use super::*;
 /// Returns a gateway, a plain client and a cluster client. This node leads the group of `hello`, and node 3 that of `foo`.
 fn harness_with_clients() -> (Harness, ConnectionId, ConnectionId) {
     let mut door = Harness::new(Faults::default());
-    door.gateway.update_view(test_view(|group| Some(group.into())));
+    door.gateway.update_view(spread_view());
     let (plain, cluster) = (door.connect_plain(1), door.connect(2));
     (door, plain, cluster)
 }
@@ -30,8 +30,7 @@ fn each_client_is_answered_in_the_mode_of_its_listener() {
         ("SSUBSCRIBE foo hello", "ssubscribe", "-CROSSSLOT"),
     ] {
         for (client, expected) in [(plain, to_plain), (cluster, to_cluster)] {
-            let heard = door.send(client, &format!("{command}\r\n"));
-            assert!(heard.contains(expected), "{command}: {heard}");
+            door.check_contains(client, &format!("{command}\r\n"), expected);
         }
     }
 }
@@ -40,7 +39,7 @@ fn each_client_is_answered_in_the_mode_of_its_listener() {
 fn stopping_node_rejects_only_clients_it_cannot_redirect() {
     let (mut door, plain, cluster) = harness_with_clients();
     door.gateway.begin_shutdown();
-    assert!(door.send(plain, "GET foo\r\n").starts_with("-LOADING"));
+    door.check_prefix(plain, "GET foo\r\n", "-LOADING");
     door.check(cluster, "GET foo", "-MOVED 12182 h3:6373");
 }
 
@@ -79,11 +78,7 @@ fn plain_subscribers_of_a_shard_channel_need_no_replica() {
     for client in [plain, cluster] {
         door.send(client, "SSUBSCRIBE foo\r\n");
     }
-    let mut moved = door.gateway.view().clone();
-    let map = Rc::make_mut(&mut moved.map);
-    map.epoch += 1;
-    map.groups[2].members.retain(|&node| node != NodeId(1));
-    door.gateway.update_view(moved);
+    door.leave_third_group(door.gateway.view().clone());
     door.serve(Request::Publish(Kind::Shard, b"foo", b"x"));
     door.check(plain, "", "*3 smessage foo x");
     door.check(cluster, "", "*3 sunsubscribe foo :0");

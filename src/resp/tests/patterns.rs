@@ -2,17 +2,6 @@
 
 use super::*;
 
-fn encode_command(words: &[&str]) -> String {
-    let bulks = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
-    [format!("*{}\r\n", words.len())].into_iter().chain(bulks).collect()
-}
-
-fn harness_with_clients() -> (Harness, [ConnectionId; 3]) {
-    let mut door = Harness::new(Faults::default());
-    let clients = [1, 2, 3].map(|number| door.connect(number));
-    (door, clients)
-}
-
 /// A pattern and a text that take billions of steps.
 fn slow_match() -> [String; 2] {
     [format!("*{}b*", "a?".repeat(200_000)), "a".repeat(900_000)]
@@ -20,56 +9,53 @@ fn slow_match() -> [String; 2] {
 
 #[test]
 fn a_subscriber_with_a_slow_pattern_is_closed_alone() {
-    let ((mut door, [greedy, modest, publisher]), [pattern, channel]) =
-        (harness_with_clients(), slow_match());
-    door.send(greedy, &encode_command(&["PSUBSCRIBE", &pattern]));
+    let (mut door, [greedy, modest, publisher]) = Harness::with_clients();
+    let [pattern, channel] = slow_match();
+    door.send(greedy, &encode(&["PSUBSCRIBE", &pattern]));
     door.send(modest, "PSUBSCRIBE a*\r\n");
-    assert_eq!(door.send(publisher, &encode_command(&["PUBLISH", &channel, "m"])), ":1\r\n");
+    assert_eq!(door.send(publisher, &encode(&["PUBLISH", &channel, "m"])), ":1\r\n");
     assert!(door.take_replies(modest).contains("pmessage"));
     assert_eq!(door.closed, [greedy]);
 }
 
 #[test]
 fn a_listing_with_a_slow_pattern_is_rejected() {
-    let ((mut door, [client, subscriber, _]), [pattern, channel]) =
-        (harness_with_clients(), slow_match());
-    door.send(subscriber, &encode_command(&["SUBSCRIBE", &channel]));
+    let (mut door, [client, subscriber, _]) = Harness::with_clients();
+    let [pattern, channel] = slow_match();
+    door.send(subscriber, &encode(&["SUBSCRIBE", &channel]));
     let stars = "*".repeat(1 << 20);
     for words in [
         &["PUBSUB", "CHANNELS", &pattern][..],
         &["CONFIG", "GET", &format!("{stars}#")[2..], &format!("{stars}%")[2..], &stars],
         &["COMMAND", "LIST", "FILTERBY", "PATTERN", &stars],
     ] {
-        let heard = door.send(client, &encode_command(words));
+        let heard = door.send(client, &encode(words));
         assert!(heard.starts_with("-ERR") && heard.contains("takes too long"), "{heard:.99}");
     }
 }
 
 #[test]
 fn a_command_is_rejected_if_its_acl_patterns_are_too_slow() {
-    let ((mut door, [client, ..]), [pattern, channel]) = (harness_with_clients(), slow_match());
-    door.send(
-        client,
-        &encode_command(&["ACL", "SETUSER", "u", "on", ">pw", "+@all", &format!("&{pattern}")]),
-    );
+    let (mut door, [client, _, _]) = Harness::with_clients();
+    let [pattern, channel] = slow_match();
+    let rule = format!("&{pattern}");
+    door.send(client, &encode(&["ACL", "SETUSER", "u", "on", ">pw", "+@all", &rule]));
     assert_eq!(door.send(client, "AUTH u pw\r\n"), "+OK\r\n");
-    let heard = door.send(client, &encode_command(&["PUBLISH", &channel, "m"]));
+    let heard = door.send(client, &encode(&["PUBLISH", &channel, "m"]));
     assert!(heard.starts_with("-NOPERM") && heard.contains("take too long"), "{heard}");
 }
 
 #[test]
 fn very_many_prefixes_are_tracked_unless_two_overlap() {
-    let (mut door, [client, ..]) = harness_with_clients();
+    let (mut door, [client, _, _]) = Harness::with_clients();
     let mut track = |prefixes: &[&str]| {
         let options = prefixes.iter().flat_map(|prefix| ["PREFIX", prefix]);
         let words: Vec<_> =
             ["CLIENT", "TRACKING", "ON", "BCAST"].into_iter().chain(options).collect();
-        door.send(client, &encode_command(&words))
+        door.send(client, &encode(&words))
     };
-    assert!(
-        track(&["z", "abc", "b", "ab", "a"])
-            .contains("'abc' overlaps with another provided prefix 'ab'")
-    );
+    let error = track(&["z", "abc", "b", "ab", "a"]);
+    assert!(error.contains("'abc' overlaps with another provided prefix 'ab'"));
     for letter in ["p", "q"] {
         let many: Vec<_> = (0..50_000).map(|number| format!("{letter}{number}:")).collect();
         assert_eq!(track(&many.iter().map(String::as_str).collect::<Vec<_>>()), "+OK\r\n");

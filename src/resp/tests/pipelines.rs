@@ -2,10 +2,7 @@
 
 use std::fmt::Write as _;
 
-use sunstar_base::{ConnectionId, Micros};
-use sunstar_fake_cluster::cluster::Faults;
-
-use super::Harness;
+use super::*;
 
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 
@@ -21,14 +18,6 @@ fn frame_counts(door: &Harness) -> (u64, u64) {
     (door.cluster.write_frames, door.cluster.read_frames)
 }
 
-fn bulk(value: &str) -> String {
-    format!("${}\r\n{value}\r\n", value.len())
-}
-
-fn encode_set(key: &str, value: &str) -> String {
-    format!("*3\r\n{}{}{}", bulk("SET"), bulk(key), bulk(value))
-}
-
 fn numbered(count: u32, text: impl Fn(u32) -> String) -> String {
     (1..=count).map(text).collect()
 }
@@ -40,8 +29,7 @@ fn reads_behind_writes_share_their_frames() {
     assert_eq!(heard, numbered(2_000, |n| format!(":{n}\r\n{}", bulk(&n.to_string()))));
     assert_eq!(frame_counts(&door), (18, 0));
     assert_eq!(door.send(client, "DEL k\r\nGET k\r\n"), ":1\r\n$-1\r\n");
-    let info = door.send(client, "INFO stats\r\n");
-    assert!(info.contains("keyspace_hits:2000\r\nkeyspace_misses:1\r\n"), "{info}");
+    door.check_contains(client, "INFO stats\r\n", "keyspace_hits:2000\r\nkeyspace_misses:1\r\n");
 }
 
 #[test]
@@ -128,7 +116,8 @@ fn a_refused_read_is_not_repeated_behind_a_later_write() {
     let (mut door, client) = harness_with_key();
     door.cluster.memory_full = true;
     // The large value fills a frame, so the delete has one of its own, which is accepted.
-    let said = format!("INCR k\r\nGET k\r\n{}DEL k\r\n", encode_set("k", &"x".repeat(1 << 20)));
+    let value = "x".repeat(1 << 20);
+    let said = format!("INCR k\r\nGET k\r\n{}DEL k\r\n", encode(&["SET", "k", &value]));
     let expected = format!("{OOM}-TRYAGAIN the servers are overloaded\r\n{OOM}:1\r\n");
     assert_eq!(door.send(client, &said), expected);
 }
@@ -138,8 +127,7 @@ fn a_read_never_reports_an_unknown_outcome() {
     let (mut door, client) = harness_with_key();
     door.is_partitioned = true;
     door.send(client, &"INCR k\r\nGET k\r\n".repeat(2));
-    door.now = door.now + Micros::from_secs(5);
-    door.gateway.tick(door.now);
+    door.tick_after(Micros::from_secs(5));
     door.heal_partition();
     let unknown = "-UNCERTAIN outcome unknown\r\n";
     let down = "-CLUSTERDOWN The cluster is down: no answer in time\r\n";

@@ -1,13 +1,10 @@
 //! Subscribers and publishers of one gateway, and redirected invalidations. Replies are those of Redis 7.2.
 
-use std::rc::Rc;
-
-use sunstar_base::{Change, ConnectionId, GroupId, Micros, NodeId};
-use sunstar_fake_cluster::cluster::Faults;
+use sunstar_base::Change;
 use sunstar_wire::pubsub::{BatchId, ChannelFilter, Kind, Request, ToBroker, ToGateway};
 
 use super::cores::Node;
-use super::{Harness, Output, test_view};
+use super::*;
 
 impl Harness {
     /// Simulates a broker without other gateways. Batches with `run_id` 0 stand for requests from another node.
@@ -20,6 +17,14 @@ impl Harness {
             ToBroker::BatchServed(id, answers) => ToGateway::BatchDone(id.number, answers),
         };
         self.gateway.on_broker_message(answer, self.now);
+    }
+
+    /// Installs `view` with a newer map, in which this node is no longer a member of group 3.
+    pub(super) fn leave_third_group(&mut self, mut view: View) {
+        let map = Rc::make_mut(&mut view.map);
+        map.epoch += 1;
+        map.groups[2].members.retain(|&node| node != NodeId(1));
+        self.gateway.update_view(view);
     }
 
     /// Makes the gateway serve a request as if it came from another node.
@@ -46,15 +51,9 @@ fn one_line(heard: &str) -> String {
     heard.lines().filter(|it| !it.starts_with('$') || *it == "$-1").collect::<Vec<_>>().join(" ")
 }
 
-fn harness_with_clients() -> (Harness, ConnectionId, ConnectionId) {
-    let mut door = Harness::new(Faults::default());
-    let (client, other) = (door.connect(1), door.connect(2));
-    (door, client, other)
-}
-
 #[test]
 fn channels_patterns_and_shard_channels_are_independent() {
-    let (mut door, client, other) = harness_with_clients();
+    let (mut door, [client, other]) = Harness::with_clients();
     door.check(client, "SUBSCRIBE a a", "*3 subscribe a :1 *3 subscribe a :1");
     door.check(client, "PSUBSCRIBE a*;SSUBSCRIBE a", "*3 psubscribe a* :2 *3 ssubscribe a :1");
     door.check(other, "PUBLISH a 1;PUBLISH b 2;SPUBLISH a 3", ":2 :0 :1");
@@ -64,7 +63,7 @@ fn channels_patterns_and_shard_channels_are_independent() {
     for part in ["flags=P db=0 sub=1 psub=1 ssub=1", "pubsub_clients:1", "pubsubshard_channels:1"] {
         assert!(told.contains(part) && !told.contains("flags=N"), "{part}: {told}");
     }
-    assert!(door.send(client, "GET k\r\n").starts_with("-ERR Can't execute 'get': only"));
+    door.check_prefix(client, "GET k\r\n", "-ERR Can't execute 'get': only");
     door.check(client, "UNSUBSCRIBE;UNSUBSCRIBE", "*3 unsubscribe a :1 *3 unsubscribe $-1 :1");
     door.check(client, "RESET;PUBLISH a 4;SUBSCRIBE b", "+RESET :0 *3 subscribe b :1");
     door.check(other, "CLIENT KILL TYPE pubsub", ":1");
@@ -73,14 +72,14 @@ fn channels_patterns_and_shard_channels_are_independent() {
 
 #[test]
 fn a_message_never_splits_the_reply_to_exec() {
-    let (mut door, client, _) = harness_with_clients();
+    let (mut door, [client, _]) = Harness::with_clients();
     door.send(client, "HELLO 3\r\nSUBSCRIBE a\r\nMULTI\r\nPUBLISH a 1\r\nPING\r\n");
     door.check(client, "EXEC;PUBLISH a 2", "*2 :1 +PONG >3 message a 1 :1 >3 message a 2");
 }
 
 #[test]
 fn a_message_waits_for_the_writes_before_it() {
-    let (mut door, client, other) = harness_with_clients();
+    let (mut door, [client, other]) = Harness::with_clients();
     door.check(client, "SET k 0;SUBSCRIBE a", "+OK *3 subscribe a :1");
     door.is_partitioned = true;
     door.check(other, "SET k 1;PUBLISH a done", "");
@@ -91,15 +90,12 @@ fn a_message_waits_for_the_writes_before_it() {
 
 #[test]
 fn a_slow_subscriber_is_closed_and_a_silent_one_is_not() {
-    let (mut door, client, other) = harness_with_clients();
+    let (mut door, [client, other]) = Harness::with_clients();
     door.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 50 0 0' timeout 1", "+OK");
     door.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
     door.unread_bytes.insert(client, 0);
-    door.check(
-        other,
-        "PUBLISH a 1;PUBLISH a 2;PUBLISH a 3;SUBSCRIBE b",
-        ":1 :1 :0 *3 subscribe b :1",
-    );
+    let commands = "PUBLISH a 1;PUBLISH a 2;PUBLISH a 3;SUBSCRIBE b";
+    door.check(other, commands, ":1 :1 :0 *3 subscribe b :1");
     door.gateway.tick(door.now + Micros::from_secs(5));
     door.drain_outputs();
     assert_eq!(door.closed, [client]);
@@ -107,7 +103,7 @@ fn a_slow_subscriber_is_closed_and_a_silent_one_is_not() {
 
 #[test]
 fn a_message_loss_closes_only_earlier_subscribers() {
-    let (mut door, early, late) = harness_with_clients();
+    let (mut door, [early, late]) = Harness::with_clients();
     for client in [early, late] {
         door.send(client, "SUBSCRIBE a\r\n");
         door.now = door.now + Micros(10);
@@ -118,7 +114,7 @@ fn a_message_loss_closes_only_earlier_subscribers() {
 
 #[test]
 fn pieces_of_several_messages_are_put_together() {
-    let (mut door, client, _) = harness_with_clients();
+    let (mut door, [client, _]) = Harness::with_clients();
     door.send(client, "SUBSCRIBE a\r\nPSUBSCRIBE b*\r\n");
     for (number, channel) in [(1, b"a"), (2, b"b"), (3, b"c")] {
         door.serve(Request::Begin(batch_id(number), Kind::Channel, channel, 4));
@@ -134,7 +130,7 @@ fn pieces_of_several_messages_are_put_together() {
 #[test]
 fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
     for (length, offset, wait) in [(101, 99, 0), (100, 98, 0), (100, 99, 30)] {
-        let (mut door, client, other) = harness_with_clients();
+        let (mut door, [client, other]) = Harness::with_clients();
         door.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 100 0 0'", "+OK");
         door.send(other, "SUBSCRIBE b\r\n");
         door.send(client, "SUBSCRIBE a\r\n");
@@ -150,20 +146,16 @@ fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
 
 #[test]
 fn shard_channels_follow_their_slot() {
-    let (mut door, client, _) = harness_with_clients();
-    assert!(door.send(client, "SSUBSCRIBE foo hello\r\n").starts_with("-CROSSSLOT"));
+    let (mut door, [client, _]) = Harness::with_clients();
+    door.check_prefix(client, "SSUBSCRIBE foo hello\r\n", "-CROSSSLOT");
     door.send(client, "SSUBSCRIBE foo\r\nSSUBSCRIBE hello\r\n");
-    let mut moved = test_view(|group| Some(group.into()));
-    let map = Rc::make_mut(&mut moved.map);
-    map.epoch += 1;
-    map.groups[2].members.retain(|&node| node != NodeId(1));
-    door.gateway.update_view(moved);
+    door.leave_third_group(spread_view());
     door.check(client, "SSUBSCRIBE foo", "*3 sunsubscribe foo :1 -MOVED 12182 h3:6373");
 }
 
 #[test]
 fn subscriptions_need_permission_and_end_when_it_is_revoked() {
-    let (mut door, client, admin) = harness_with_clients();
+    let (mut door, [client, admin]) = Harness::with_clients();
     door.check(admin, "ACL SETUSER u on nopass ~* +@all &a* &b", "+OK");
     door.check(client, "AUTH u x;PUBLISH ab c", "+OK :0");
     for command in
@@ -188,15 +180,11 @@ fn invalidations_are_redirected_within_and_between_cores() {
             node.run_until_idle();
         };
         let refused = node.send(0, client, "CLIENT TRACKING ON REDIRECT 9\r\nCLIENT GETREDIR\r\n");
-        assert_eq!(
-            one_line(&refused),
-            "-ERR The client ID you want redirect to does not exist :-1"
-        );
+        let expected = "-ERR The client ID you want redirect to does not exist :-1";
+        assert_eq!(one_line(&refused), expected);
         node.send(core, target, "SUBSCRIBE __redis__:invalidate\r\n");
-        assert_eq!(
-            node.send(0, client, &format!("CLIENT TRACKING ON REDIRECT {id}\r\n")),
-            "+OK\r\n"
-        );
+        let redirect = format!("CLIENT TRACKING ON REDIRECT {id}\r\n");
+        assert_eq!(node.send(0, client, &redirect), "+OK\r\n");
         change(&mut node, vec![Change::Group { group: GroupId(3), is_told: true }]);
         node.cores[0].check(client, "GET foo;CLIENT GETREDIR", &format!("$-1 :{id}"));
         change(&mut node, vec![Change::Key { key: b"foo".to_vec(), by: None }]);
@@ -228,10 +216,8 @@ fn a_subscription_is_confirmed_once_the_brokers_know_it() {
     let (client, other) = (door.connect(1), door.connect(2));
     door.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
     let unheard = Request::Publish(Kind::Channel, b"b", b"x");
-    door.gateway.on_broker_message(
-        ToGateway::ServeBatch(batch_id(0), [unheard; 100].into_iter().collect()),
-        door.now,
-    );
+    let batch = [unheard; 100].into_iter().collect();
+    door.gateway.on_broker_message(ToGateway::ServeBatch(batch_id(0), batch), door.now);
     let mut interest = ChannelFilter::NONE;
     interest.insert(ChannelFilter::bit_of(Kind::Channel, b"a"));
     assert_eq!(take_announced_filters(&mut door), [(1, interest.clone())]);
@@ -247,9 +233,6 @@ fn a_subscription_is_confirmed_once_the_brokers_know_it() {
         door.gateway.on_broker_message(ToGateway::BatchDone(ticket, Vec::new()), door.now);
     }
     door.check(client, "RESET", "*3 subscribe b :2 *3 message b x *2 pong  +RESET");
-    door.check(
-        client,
-        "MULTI;SUBSCRIBE c;PUBLISH c y;EXEC",
-        "+OK +QUEUED +QUEUED *2 *3 subscribe c :1 :1 *3 message c y",
-    );
+    let commands = "MULTI;SUBSCRIBE c;PUBLISH c y;EXEC";
+    door.check(client, commands, "+OK +QUEUED +QUEUED *2 *3 subscribe c :1 :1 *3 message c y");
 }

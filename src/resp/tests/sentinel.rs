@@ -2,6 +2,7 @@
 
 use sunstar_wire::pubsub::Request;
 
+use super::access::commands_needing_login;
 use super::*;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.";
@@ -136,24 +137,16 @@ fn sentinel_without_password_allows_only_discovery() {
     door.check(admin, "CONFIG SET sentinel-without-password yes", "+OK");
     door.check(stranger, ask, "*2 h2 6372");
     door.check(user, &format!("AUTH app any;{ask}"), "+OK *2 h2 6372");
-    assert!(door.send(user, "SUBSCRIBE +switch-master\r\n").starts_with("-NOPERM"));
+    door.check_prefix(user, "SUBSCRIBE +switch-master\r\n", "-NOPERM");
 
-    let mut open = Vec::new();
-    for called in sunstar_commands::Command::all_with_subcommands() {
-        if called.is_container() || ["auth", "hello", "quit", "reset"].contains(&called.name) {
-            continue;
-        }
-        let name = called.name.replace('|', " ");
-        let missing = called.arity.unsigned_abs() as usize - name.split(' ').count();
-        if !door.send(stranger, &format!("{name}{}\r\n", " 1".repeat(missing))).starts_with(NOAUTH)
-        {
-            open.push(called.name);
-        }
-    }
+    let mut open: Vec<_> = commands_needing_login()
+        .filter(|(_, line)| !door.send(stranger, line).starts_with(NOAUTH))
+        .map(|(name, _)| name)
+        .collect();
     open.retain(|name| !name.starts_with("sentinel|"));
     open.sort_unstable();
     assert_eq!(open, ["client|setinfo", "client|setname", "ping", "punsubscribe", "unsubscribe"]);
-    assert!(door.send(stranger, "HELLO 3\r\n").starts_with("%7"));
+    door.check_prefix(stranger, "HELLO 3\r\n", "%7");
     door.send(stranger, "SENTINEL MASTER invented\r\n");
     assert!(door.gateway.sentinel.master_names.iter().eq(["mymaster"]));
 }
@@ -161,11 +154,8 @@ fn sentinel_without_password_allows_only_discovery() {
 #[test]
 fn an_unauthenticated_subscriber_gets_only_announcements() {
     let (mut door, admin) = harness_with_client();
-    door.check(
-        admin,
-        "CONFIG SET sentinel-without-password yes;CONFIG SET requirepass a",
-        "+OK +OK",
-    );
+    let commands = "CONFIG SET sentinel-without-password yes;CONFIG SET requirepass a";
+    door.check(admin, commands, "+OK +OK");
     let [stranger, silent] = [2, 3].map(|it| door.connect_plain(it));
     door.check(stranger, &format!("SUBSCRIBE +{}", "x".repeat(64)), NOAUTH);
     door.send(stranger, "SUBSCRIBE +switch-master news\r\nPSUBSCRIBE *\r\n");

@@ -16,15 +16,13 @@ fn keepalive_and_log_level_default_to_the_nodes_settings() {
     door.gateway.preset_log_level(LevelFilter::ERROR);
     door.check(client, "CONFIG GET loglevel tcp-keepalive", "*4 loglevel notice tcp-keepalive 60");
     assert_eq!((door.gateway.keepalive_seconds(), door.gateway.log_filter()), (60, Some("info")));
-    assert!(
-        door.send(client, "CONFIG SET loglevel info\r\n").contains("one of the following: debug")
-    );
+    door.check_contains(client, "CONFIG SET loglevel info\r\n", "one of the following: debug");
 }
 
 #[test]
 fn min_replicas_to_write_is_limited_to_the_quorum() {
     let (mut door, client) = Harness::with_client();
-    assert!(door.send(client, "CONFIG SET min-replicas-to-write 2\r\n").contains("at most 1,"));
+    door.check_contains(client, "CONFIG SET min-replicas-to-write 2\r\n", "at most 1,");
     door.check(client, "CONFIG SET min-slaves-to-write 1 min-slaves-max-lag 5", "+OK");
     door.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 1");
     let mut view = door.gateway.view().clone();
@@ -37,11 +35,8 @@ fn min_replicas_to_write_is_limited_to_the_quorum() {
 fn settings_that_older_nodes_ignore_need_the_upgrade() {
     let (mut door, client) = Harness::with_client();
     door.gateway.set_version(ClusterVersion::FIFTH);
-    door.check(
-        client,
-        "CONFIG SET min-replicas-to-write 0 acl-pubsub-default resetchannels",
-        "+OK",
-    );
+    let commands = "CONFIG SET min-replicas-to-write 0 acl-pubsub-default resetchannels";
+    door.check(client, commands, "+OK");
     for setting in ["min-replicas-to-write 1", "acl-pubsub-default allchannels"] {
         let reply = door.send(client, &format!("CONFIG SET {setting}\r\n"));
         assert!(reply.contains("needs cluster version 6"), "{reply}");
@@ -53,29 +48,25 @@ fn settings_that_older_nodes_ignore_need_the_upgrade() {
 fn settings_are_changed_all_or_none() {
     let (mut door, client) = Harness::with_client();
     let failed = |name: &str, why: &str| {
-        format!("-ERR CONFIG SET failed (possibly related to argument '{name}') - {why}\r\n")
+        format!("-ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
     };
     let no_number = "argument couldn't be parsed into an integer";
     let limits = "client-output-buffer-limit";
-    for (said, heard) in [
-        ("maxclients x", failed("maxclients", no_number)),
-        ("timeout 5 maxclients x", failed("maxclients", no_number)),
-        ("timeout -1", failed("timeout", "argument must be between 0 and 2147483647 inclusive")),
-        ("timeout 1 timeout 2", failed("timeout", "duplicate parameter")),
-        ("latency-tracking x", failed("latency-tracking", "argument must be 'yes' or 'no'")),
-        ("cluster-enabled no", failed("cluster-enabled", "can't set immutable config")),
+    let cases: &[(&str, &str)] = &[
+        ("maxclients x", &failed("maxclients", no_number)),
+        ("timeout 5 maxclients x", &failed("maxclients", no_number)),
+        ("timeout -1", &failed("timeout", "argument must be between 0 and 2147483647 inclusive")),
+        ("timeout 1 timeout 2", &failed("timeout", "duplicate parameter")),
+        ("latency-tracking x", &failed("latency-tracking", "argument must be 'yes' or 'no'")),
+        ("cluster-enabled no", &failed("cluster-enabled", "can't set immutable config")),
         (
             "client-output-buffer-limit x",
-            failed(limits, "Wrong number of arguments in buffer limit configuration."),
+            &failed(limits, "Wrong number of arguments in buffer limit configuration."),
         ),
-        (
-            "timeout 5 foo 1",
-            "-ERR Unknown option or number of arguments for CONFIG SET - 'foo'\r\n".to_owned(),
-        ),
-        ("appendonly yes", "+OK\r\n".to_owned()),
-    ] {
-        assert_eq!(door.send(client, &format!("CONFIG SET {said}\r\n")), heard, "{said}");
-    }
+        ("timeout 5 foo 1", "-ERR Unknown option or number of arguments for CONFIG SET - 'foo'"),
+        ("appendonly yes", "+OK"),
+    ];
+    door.check_subcommands(client, "CONFIG SET", cases);
     let told = door.send(client, "CONFIG GET timeout client-output*\r\n");
     assert!(told.contains("pubsub 33554432 8388608 60\r\n"), "{told}");
     assert!(told.ends_with("$7\r\ntimeout\r\n$1\r\n0\r\n"), "{told}");
@@ -107,7 +98,7 @@ fn latencies_include_the_time_that_clients_waited() {
     let slow = door.send(client, "SLOWLOG GET 1\r\n");
     assert!(slow.contains(":120000\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\n2\r\n"), "{slow}");
     assert_eq!(door.send(client, "LATENCY RESET command\r\nLATENCY RESET\r\n"), ":1\r\n:1\r\n");
-    assert!(door.send(client, "LATENCY DOCTOR\r\n").contains("No command took 50 ms or more"));
+    door.check_contains(client, "LATENCY DOCTOR\r\n", "No command took 50 ms or more");
 }
 
 #[test]
@@ -128,8 +119,7 @@ fn commands_and_subcommands_are_described_alike() {
         ("GETKEYS nosuch a", "-ERR Invalid command specified\r\n"),
         ("GETKEYSANDFLAGS GET a", "*1\r\n*2\r\n$1\r\na\r\n*2\r\n+RO\r\n+access\r\n"),
     ] {
-        let told = door.send(client, &format!("COMMAND {said}\r\n"));
-        assert!(told.starts_with(heard), "{said}: {told}");
+        door.check_prefix(client, &format!("COMMAND {said}\r\n"), heard);
     }
 }
 
@@ -228,6 +218,9 @@ fn info_has_every_monitored_field_once() {
 #[test]
 fn memory_and_key_statistics_are_current() {
     let (mut door, client) = Harness::with_client();
+    let set_stats = |door: &mut Harness, stats| {
+        door.gateway.update_view(View { stats, ..door.gateway.view().clone() });
+    };
     let figures = NodeStats {
         keys: 4,
         expiring_keys: 2,
@@ -236,10 +229,8 @@ fn memory_and_key_statistics_are_current() {
         resident_bytes: 3_210,
         ..NodeStats::default()
     };
-    let view = door.gateway.view().clone();
-    door.gateway
-        .update_view(View { stats: NodeStats { state_bytes: 8_000, ..figures }, ..view.clone() });
-    door.gateway.update_view(View { stats: figures, ..view });
+    set_stats(&mut door, NodeStats { state_bytes: 8_000, ..figures });
+    set_stats(&mut door, figures);
     let info = door.send(client, "INFO\r\n");
     for line in [
         "used_memory:2000",
@@ -251,8 +242,7 @@ fn memory_and_key_statistics_are_current() {
     ] {
         assert!(info.lines().any(|own| own == line), "{line}: {info}");
     }
-    let view = door.gateway.view().clone();
-    door.gateway.update_view(View { stats: NodeStats { working_bytes: 500, ..figures }, ..view });
+    set_stats(&mut door, NodeStats { working_bytes: 500, ..figures });
     let stats = door.send(client, "HELLO 3\r\nMEMORY STATS\r\n").replace("\r\n", " ");
     for field in [
         "overhead.total :500",

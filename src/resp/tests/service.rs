@@ -10,8 +10,7 @@ const HEALTH_CHECK: &str = "PING\r\nINFO replication\r\n";
 impl Harness {
     fn wait_a_second(&mut self) {
         self.gateway.tick(self.now);
-        self.now = self.now + Micros::from_secs(1);
-        self.gateway.tick(self.now);
+        self.tick_after(Micros::from_secs(1));
     }
 
     pub(super) fn pass_millis(&mut self, millis: u64) {
@@ -36,6 +35,12 @@ impl Harness {
         self.install_users(&UserTable::default(), freshness);
     }
 
+    /// Reverses `isolate`.
+    fn rejoin(&mut self) {
+        self.set_nodes_down(&[], |_| Some(1));
+        self.install_users(&UserTable::default(), Freshness::Current);
+    }
+
     /// Returns whether `PING` succeeds, and whether `INFO` reports the role of a master.
     fn check_health(&mut self, client: ConnectionId) -> (bool, bool) {
         let said = self.send(client, HEALTH_CHECK);
@@ -50,7 +55,7 @@ fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
     assert_eq!(door.check_health(client), (true, true));
     door.wait_a_second();
     assert_eq!(door.check_health(client), (false, false));
-    assert!(door.send(client, "ROLE\r\n").starts_with("-LOADING this node reaches no majority"));
+    door.check_prefix(client, "ROLE\r\n", "-LOADING this node reaches no majority");
     door.install_users(&UserTable::default(), Freshness::Current);
     assert_eq!(door.check_health(client), (true, true));
 }
@@ -59,9 +64,7 @@ fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
 fn a_plain_listener_fails_health_checks_in_a_minority() {
     let passes = |forward, down: &[u64], g3_leader| {
         let mut door = Harness::new(Faults::default());
-        let mut view = test_view(|group| Some(if group == 3 { g3_leader } else { 1 }));
-        view.nodes.iter_mut().for_each(|(id, node)| node.is_up = !down.contains(&id.0));
-        door.gateway.update_view(view);
+        door.set_nodes_down(down, |group| Some(if group == 3 { g3_leader } else { 1 }));
         let clients = [door.connect(1), door.connect_plain(2)];
         door.wait_a_second();
         let client = clients[usize::from(forward)];
@@ -79,14 +82,13 @@ fn short_loading_delays_pong_and_long_loading_rejects() {
     let (mut door, client) = Harness::with_client();
     door.gateway.set_loading(Some(Loading::new(40, false)), door.now);
     let info = door.send(client, "INFO\r\n");
-    assert!(
-        info.contains("loading:1\r\nloading_loaded_perc:40\r\n") && !info.contains("role:master")
-    );
+    assert!(info.contains("loading:1\r\nloading_loaded_perc:40\r\n"));
+    assert!(!info.contains("role:master"));
     assert_eq!(door.send(client, "PING\r\n"), LOADING);
     assert_eq!(door.send(client, "SET k 1\r\n"), "+OK\r\n", "other nodes lead");
     door.gateway.set_loading(Some(Loading::new(40, true)), door.now);
     assert_eq!(door.send(client, "INCR k\r\nCLIENT SETNAME a\r\n"), format!("{LOADING}+OK\r\n"));
-    assert!(door.send(client, "MULTI\r\nINCR k\r\nEXEC\r\n").contains("-EXECABORT"));
+    door.check_contains(client, "MULTI\r\nINCR k\r\nEXEC\r\n", "-EXECABORT");
     door.gateway.set_loading(None, door.now);
     assert_eq!(door.send(client, "GET k\r\nPING\r\n"), "$1\r\n1\r\n+PONG\r\n");
 }
@@ -109,7 +111,7 @@ fn a_node_that_is_cut_off_closes_its_plain_connections_after_three_seconds() {
 
         let operator = door.connect_plain(4);
         door.pass_millis(10_000);
-        assert!(door.send(operator, "INFO replication\r\n").contains("role:unavailable"));
+        door.check_contains(operator, "INFO replication\r\n", "role:unavailable");
         let asked =
             "SENTINEL GET-MASTER-ADDR-BY-NAME a\r\nSENTINEL SLAVES a\r\nSENTINEL MASTER a\r\n";
         assert_eq!(door.send(operator, asked), format!("*-1\r\n*0\r\n{NO_MAJORITY_REPLY}"));
@@ -126,12 +128,11 @@ fn a_removed_node_disconnects_its_clients_at_once() {
     door.pass_millis(0);
     assert_eq!(door.closed, [client]);
     let late = door.connect_plain(2);
-    assert!(door.send(late, "GET key\r\n").starts_with("-LOADING this node was removed"));
+    door.check_prefix(late, "GET key\r\n", "-LOADING this node was removed");
     let monitor = door.connect_plain(3);
     for (millis, check) in [(0, "PING"), (0, "ROLE"), (2_000, "PING"), (0, "SENTINEL MASTER a")] {
         door.pass_millis(millis);
-        let reply = door.send(monitor, &format!("{check}\r\n"));
-        assert!(reply.starts_with("-LOADING this node was removed"), "{check}: {reply}");
+        door.check_prefix(monitor, &format!("{check}\r\n"), "-LOADING this node was removed");
     }
 }
 
@@ -145,8 +146,7 @@ fn elections_and_short_outages_close_no_connection() {
     for _ in 0..3 {
         door.isolate(Freshness::Unconfirmed);
         door.pass_millis(2_500);
-        door.set_nodes_down(&[], |_| Some(1));
-        door.install_users(&UserTable::default(), Freshness::Current);
+        door.rejoin();
     }
     assert_eq!(door.send(client, "INCR k\r\n"), ":1\r\n");
     assert_eq!(door.closed, []);
@@ -164,10 +164,8 @@ fn only_unsent_commands_are_rejected_with_loading() {
     door.pass_millis(3_100);
     let aborted =
         format!("-EXECABORT Transaction discarded because of: {}", &NO_MAJORITY_REPLY[1..]);
-    assert_eq!(
-        door.take_replies(late),
-        format!("{NO_MAJORITY_REPLY}+OK\r\n{NO_MAJORITY_REPLY}{aborted}")
-    );
+    let expected = format!("{NO_MAJORITY_REPLY}+OK\r\n{NO_MAJORITY_REPLY}{aborted}");
+    assert_eq!(door.take_replies(late), expected);
     assert_eq!(door.closed, [late]);
 
     // Further input does not keep the connection open.
@@ -176,8 +174,7 @@ fn only_unsent_commands_are_rejected_with_loading() {
     assert_eq!(door.take_replies(early), "-UNCERTAIN outcome unknown\r\n");
     assert_eq!(door.closed, [late, early]);
 
-    door.set_nodes_down(&[], |_| Some(1));
-    door.install_users(&UserTable::default(), Freshness::Current);
+    door.rejoin();
     door.heal_partition();
     let client = door.connect_plain(3);
     assert_eq!(door.send(client, "GET held\r\n"), "$-1\r\n");
@@ -198,8 +195,7 @@ fn a_new_connection_waits_for_a_majority_and_is_then_closed() {
         let lucky = door.connect_plain(4);
         door.gateway.on_input(lucky, b"INCR k\r\n", door.now);
         door.pass_millis(1_000);
-        door.set_nodes_down(&[], |_| Some(1));
-        door.install_users(&UserTable::default(), Freshness::Current);
+        door.rejoin();
         assert_eq!(door.send(lucky, ""), ":1\r\n");
     }
 }

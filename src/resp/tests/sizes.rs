@@ -1,22 +1,12 @@
 //! Tests of long commands and replies: size limits, the memory budget, and the bytes copied per event-loop turn.
 
-use sunstar_base::{ClusterVersion, ConnectionId, Micros};
+use sunstar_base::ClusterVersion;
 
-use super::Harness;
+use super::*;
 use crate::protocol::OOM_ERROR;
 
-const MIB: usize = 1 << 20;
 const VALUE_REFUSED: &str = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
 const EXECABORT_REPLY: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
-
-pub(super) fn bulk_string(text: &str) -> String {
-    format!("${}\r\n{text}\r\n", text.len())
-}
-
-pub(super) fn encode(words: &[&str]) -> String {
-    format!("*{}\r\n", words.len())
-        + &words.iter().map(|word| bulk_string(word)).collect::<String>()
-}
 
 impl Harness {
     /// Like `send`, but delivers the text in chunks, as a socket would.
@@ -81,8 +71,7 @@ fn a_command_or_transaction_above_the_limit_is_refused() {
 
 #[test]
 fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
-    let (mut door, one) = Harness::with_client();
-    let other = door.connect(2);
+    let (mut door, [one, other]) = Harness::with_clients();
     door.limit_budget(5 * MIB);
     let text = "x".repeat(3 * MIB);
     let (echo, mut heard) = (encode(&["ECHO", &text]), [String::new(), String::new()]);
@@ -92,31 +81,25 @@ fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
         }
     }
     heard.sort();
-    assert!(heard == [bulk_string(&text), format!("-{OOM_ERROR}\r\n")]);
+    assert!(heard == [bulk(&text), format!("-{OOM_ERROR}\r\n")]);
     assert_eq!(door.gateway.cx.budget.used(), 0);
 }
 
 #[test]
 fn a_stalled_long_command_is_closed_when_memory_is_needed() {
     for is_wanted_elsewhere in [false, true] {
-        let (mut door, stalled) = Harness::with_client();
-        let other = door.connect(2);
-        let pass = |door: &mut Harness, seconds| {
-            door.now = door.now + Micros::from_secs(seconds);
-            door.gateway.tick(door.now);
-            door.run_until_idle();
-        };
+        let (mut door, [stalled, other]) = Harness::with_clients();
         door.limit_budget(5 * MIB);
         let echo = encode(&["ECHO", &"x".repeat(4 * MIB)]);
         door.send_in_chunks(stalled, &echo[..3 * MIB]);
-        pass(&mut door, 60);
+        door.advance_millis(60_000);
         assert!(door.closed.is_empty(), "it is in nobody's way");
         if is_wanted_elsewhere {
             door.gateway.sync_memory_shortage(true);
         } else {
             assert_eq!(door.send_in_chunks(other, &echo), format!("-{OOM_ERROR}\r\n"));
         }
-        pass(&mut door, 1);
+        door.advance_millis(1_000);
         assert_eq!(door.closed, [stalled]);
         assert!(door.send_in_chunks(other, &echo).starts_with('$'));
     }
@@ -130,8 +113,7 @@ fn size_settings_have_the_ranges_and_errors_of_redis() {
     for (value, words) in
         [("1k", "between 1048576 and"), ("513mb", "and 536870912"), ("x", "a memory value")]
     {
-        let heard = door.send(client, &format!("CONFIG SET proto-max-bulk-len {value}\r\n"));
-        assert!(heard.contains(words), "{heard}");
+        door.check_contains(client, &format!("CONFIG SET proto-max-bulk-len {value}\r\n"), words);
     }
 }
 
@@ -140,8 +122,7 @@ fn before_the_upgrade_the_earlier_limits_hold() {
     let (mut door, client) = Harness::with_client();
     door.gateway.set_version(ClusterVersion::THIRD);
     assert_eq!(door.send(client, &encode(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
-    let heard = door.send(client, "SET '' v\r\n");
-    assert!(heard.starts_with("-ERR empty keys are not supported before"), "{heard}");
+    door.check_prefix(client, "SET '' v\r\n", "-ERR empty keys are not supported before");
 }
 
 #[test]
@@ -153,8 +134,7 @@ fn commands_that_carry_no_data_take_no_long_arguments() {
         (["EVAL", &long, "0"], "-ERR the script is too long"),
         (["SET", &long, "v"], "-ERR the key has 1048577 bytes: 61440 at most"),
     ] {
-        let heard = door.send(client, &encode(&words));
-        assert!(heard.starts_with(error), "{heard:.99}");
+        door.check_prefix(client, &encode(&words), error);
     }
 }
 
@@ -162,11 +142,8 @@ fn commands_that_carry_no_data_take_no_long_arguments() {
 fn a_long_reply_is_sent_in_chunks_as_the_client_reads() {
     let (mut door, client) = Harness::with_client();
     let text = "0123456789".repeat(MIB / 2);
-    door.gateway.on_input(
-        client,
-        (encode(&["ECHO", &text]) + "PING\r\nQUIT\r\n").as_bytes(),
-        door.now,
-    );
+    let input = encode(&["ECHO", &text]) + "PING\r\nQUIT\r\n";
+    door.gateway.on_input(client, input.as_bytes(), door.now);
     door.drain_outputs();
     let mut heard = door.take_replies(client);
     assert!((1..=MIB).contains(&heard.len()), "{} bytes in one turn", heard.len());
@@ -174,20 +151,16 @@ fn a_long_reply_is_sent_in_chunks_as_the_client_reads() {
     door.run_until_idle();
     heard += &door.take_replies(client);
     assert!(heard.len() <= 2 * MIB && door.closed.is_empty(), "{} bytes", heard.len());
-    door.unread_bytes.remove(&client);
-    door.gateway.set_unsent_bytes(client, 0, door.now);
-    door.run_until_idle();
-    assert!(heard + &door.take_replies(client) == bulk_string(&text) + "+PONG\r\n+OK\r\n");
+    assert!(heard + &door.read_all(client) == bulk(&text) + "+PONG\r\n+OK\r\n");
     assert_eq!((door.closed.len(), door.gateway.cx.budget.used()), (1, 0));
 }
 
 #[test]
 fn monitor_and_slow_log_truncate_a_long_command() {
-    let (mut door, client) = Harness::with_client();
-    let monitor = door.connect(2);
+    let (mut door, [client, monitor]) = Harness::with_clients();
     door.send(monitor, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
     door.send(client, &encode(&["ECHO", &"x".repeat(3 * MIB)]));
     let line = door.take_replies(monitor);
     assert!(line.len() < 2 * MIB && line.ends_with("x... (2031621 more bytes)\"\r\n"));
-    assert!(door.send(client, "SLOWLOG GET 1\r\n").contains("x... (3145600 more bytes)"));
+    door.check_contains(client, "SLOWLOG GET 1\r\n", "x... (3145600 more bytes)");
 }

@@ -196,7 +196,7 @@ pub struct Operation<'a> {
     pub sequence: Sequence,
     /// The command's type.
     pub kind: OperationKind,
-    /// Any of `EXPECT_ABSENT`, `BY_SLOT`, `FOLLOWS` and `APART`.
+    /// Any of `EXPECT_ABSENT`, `BY_SLOT`, `ORDERED` and `FLAG_MAY_OVERTAKE`.
     pub flags: u8,
     /// The key, `1..=KEY_MAX` bytes; with `BY_SLOT` the slot instead.
     pub key: &'a [u8],

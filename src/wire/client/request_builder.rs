@@ -192,10 +192,8 @@ impl RequestBuilder {
             );
             FrameKind::Write
         } else {
-            write_prefix(
-                &read_request_fields(request, group, &self.rows, data),
-                &mut self.prefix_buffer,
-            );
+            let fields = read_request_fields(request, group, &self.rows, data);
+            write_prefix(&fields, &mut self.prefix_buffer);
             FrameKind::Read
         };
         if self.prefix_buffer.len() > self.headroom {
@@ -311,21 +309,14 @@ pub fn encode_map_request(request: u64, out: &mut Vec<u8>) {
 mod tests {
     use super::*;
     use crate::client::OperationKind;
+    use crate::tests::operation;
 
     #[test]
     fn one_frame_of_many_commands_does_not_make_all_later_ones_large() {
         let mut builder = RequestBuilder::new();
         let mut seal = |commands| {
-            for sequence in (0..commands).map(Sequence) {
-                let (kind, key, none) = (OperationKind::Get, b"k", b"");
-                builder.push(&Operation {
-                    sequence,
-                    kind,
-                    flags: 0,
-                    key,
-                    value: none,
-                    expected: none,
-                });
+            for sequence in 0..commands {
+                builder.push(&operation(sequence, OperationKind::Get, b"k"));
             }
             builder.seal(1, GroupId(1), None, SealedRequest::default()).buffer.len()
         };

@@ -5,7 +5,7 @@ use super::*;
 use crate::WireError;
 use crate::frame::{Frame, FrameEncoder, FrameKind};
 use crate::generated::client as schema;
-use crate::tests::{encoded, sole_frame};
+use crate::tests::{encoded, operation, sole_frame};
 
 const REPLY_HEAD: ReplyHead = ReplyHead {
     request: 1,
@@ -83,8 +83,7 @@ fn writes_arrive_as_they_were_sent() {
 fn encode_atomic_batch(keys: &[&[u8]], sequences: &[u64]) -> AlignedBuf {
     let mut builder = RequestBuilder::new();
     for (&key, &sequence) in keys.iter().zip(sequences) {
-        let (sequence, kind) = (Sequence(sequence), OperationKind::Put);
-        builder.push(&Operation { sequence, kind, flags: 0, key, value: b"v", expected: &[] });
+        builder.push(&Operation { value: b"v", ..operation(sequence, OperationKind::Put, key) });
     }
     builder.make_atomic();
     encoded(|out| builder.encode_write(1, GroupId(2), SessionId(3), Sequence(1), out))
@@ -125,11 +124,8 @@ fn a_frame_without_the_flag_is_not_atomic() {
         encoder.finish(FrameKind::Write, root, out);
     });
     let mut builder = RequestBuilder::new();
-    let (sequence, kind, flags) = (Sequence(5), OperationKind::Put, 0);
-    builder.push(&Operation { sequence, kind, flags, key: b"k", value: b"v", expected: b"" });
-    let now = encoded(|out| {
-        builder.encode_write(1, GroupId(2), SessionId(3), Sequence(4), out);
-    });
+    builder.push(&Operation { value: b"v", ..operation(5, OperationKind::Put, b"k") });
+    let now = encoded(|out| builder.encode_write(1, GroupId(2), SessionId(3), Sequence(4), out));
     let [before, now] =
         [&before, &now].map(|buffer| format!("{:?}", parse_write(&sole_frame(buffer))));
     assert!(now.contains("atomic: false"), "{now}");
@@ -165,10 +161,8 @@ fn session_and_map_requests_round_trip() {
         panic!("another request")
     };
     assert_eq!(owner, Some(sent));
-    assert_eq!(
-        read(&close),
-        "CloseSession { request: 2, group: GroupId(7), session: SessionId(8) }"
-    );
+    let expected = "CloseSession { request: 2, group: GroupId(7), session: SessionId(8) }";
+    assert_eq!(read(&close), expected);
     assert_eq!(read(&map), "Map { request: 3 }");
     let routes = [&open, &close, &map].map(|frame| peek_route(frame).expect("a route"));
     assert_eq!(routes, [(1, group), (2, group), (3, GroupId(0))]);
@@ -212,38 +206,29 @@ fn parse_error(rows: &[schema::Operation], data: &[u8]) -> String {
 
 #[test]
 fn inconsistent_lengths_are_rejected() {
-    assert!(
-        parse_request(&sole_frame(&unvalidated_write(&[operation_row(1, 1, 1)], b"kve"))).is_ok()
-    );
+    let valid = unvalidated_write(&[operation_row(1, 1, 1)], b"kve");
+    assert!(parse_request(&sole_frame(&valid)).is_ok());
+    let error = parse_error(&[operation_row(1, 1, 1)], b"kv");
+    assert_eq!(error, "the lengths in the frame add up to 3 bytes, but it holds 2");
+    let error = parse_error(&[operation_row(1, 1, 1)], b"kvex");
+    assert_eq!(error, "the lengths in the frame add up to 3 bytes, but it holds 4");
+    let error = parse_error(&[operation_row(1, 0, 0), operation_row(0, 0, 0)], b"k");
+    assert_eq!(error, "command 1 of the frame: its key has 0 bytes; 1 to 16384 are accepted");
+    let error = parse_error(&[operation_row(16_385, 0, 0)], &vec![0; 16_385]);
+    assert_eq!(error, "command 0 of the frame: its key has 16385 bytes; 1 to 16384 are accepted");
+    let error = parse_error(&[operation_row(1, u32::MAX, 0)], b"k");
     assert_eq!(
-        parse_error(&[operation_row(1, 1, 1)], b"kv"),
-        "the lengths in the frame add up to 3 bytes, but it holds 2"
-    );
-    assert_eq!(
-        parse_error(&[operation_row(1, 1, 1)], b"kvex"),
-        "the lengths in the frame add up to 3 bytes, but it holds 4"
-    );
-    assert_eq!(
-        parse_error(&[operation_row(1, 0, 0), operation_row(0, 0, 0)], b"k"),
-        "command 1 of the frame: its key has 0 bytes; 1 to 16384 are accepted"
-    );
-    assert_eq!(
-        parse_error(&[operation_row(16_385, 0, 0)], &vec![0; 16_385]),
-        "command 0 of the frame: its key has 16385 bytes; 1 to 16384 are accepted"
-    );
-    assert_eq!(
-        parse_error(&[operation_row(1, u32::MAX, 0)], b"k"),
+        error,
         "command 0 of the frame: its value has 4294967295 bytes; 0 to 1048576 are accepted"
     );
+    let error = parse_error(&[operation_row(1, 0, 1_048_577)], b"k");
     assert_eq!(
-        parse_error(&[operation_row(1, 0, 1_048_577)], b"k"),
+        error,
         "command 0 of the frame: its expected value has 1048577 bytes; 0 to 1048576 are accepted"
     );
     let many = vec![operation_row(1, 0, 0); FRAME_COMMANDS_MAX + 1];
-    assert_eq!(
-        parse_error(&many, &vec![b'k'; FRAME_COMMANDS_MAX + 1]),
-        "16385 commands in one frame; at most 16384 are accepted"
-    );
+    let error = parse_error(&many, &vec![b'k'; FRAME_COMMANDS_MAX + 1]);
+    assert_eq!(error, "16385 commands in one frame; at most 16384 are accepted");
 }
 
 #[test]
@@ -259,14 +244,7 @@ fn a_full_frame_passes_and_nothing_fits_after_it() {
 
     builder.clear();
     let (key, value) = (vec![1; KEY_MAX], vec![2; VALUE_MAX]);
-    let operation = Operation {
-        sequence: Sequence(1),
-        kind: OperationKind::Put,
-        flags: 0,
-        key: &key,
-        value: &value,
-        expected: &[],
-    };
+    let operation = Operation { value: &value, ..operation(1, OperationKind::Put, &key) };
     while builder.fits(KEY_MAX + VALUE_MAX) {
         builder.push(&operation);
     }
@@ -385,10 +363,8 @@ fn a_reply_with_inconsistent_lengths_is_rejected() {
     };
     let root = schema::Reply::create(body, &args);
     let buffer = encoded(|out| encoder.finish(FrameKind::Reply, root, out));
-    assert_eq!(
-        parse_reply(&sole_frame(&buffer)).expect_err("forged"),
-        WireError::DataLength { claimed: 4 + (1 << 20), present: 4 }
-    );
+    let error = parse_reply(&sole_frame(&buffer)).expect_err("forged");
+    assert_eq!(error, WireError::DataLength { claimed: 4 + (1 << 20), present: 4 });
 }
 
 #[test]

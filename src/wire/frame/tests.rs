@@ -1,11 +1,10 @@
 use sunstar_base::AlignedBuf;
 
 use super::*;
+use crate::tests::encoded;
 
 fn encode_frame(kind: FrameKind, body: &[u8]) -> AlignedBuf {
-    let mut out = Vec::new();
-    append_frame(kind, body, &mut out);
-    AlignedBuf::copy_of(&out)
+    encoded(|out| append_frame(kind, body, out))
 }
 
 /// Returns a frame with a modified header and a recomputed header checksum.

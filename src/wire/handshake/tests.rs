@@ -2,6 +2,7 @@ use expect_test::expect_file;
 use sunstar_base::limits::{NODES_MAX, PING_BODY_MAX};
 use sunstar_base::{AlignedBuf, hex_dump};
 
+use super::PeerPurpose::{FailureDetector, ReplicaLink};
 use super::*;
 use crate::frame::PROTOCOL_VERSION;
 use crate::tests::{encoded, sole_frame};
@@ -19,11 +20,7 @@ fn hellos_arrive_as_they_were_sent() {
             wanted_core: CoreId(random.u16(..)),
             smp: random.u16(..),
             wanted_node: NodeId(random.u64(..)),
-            purpose: if random.bool() {
-                PeerPurpose::ReplicaLink
-            } else {
-                PeerPurpose::FailureDetector
-            },
+            purpose: if random.bool() { ReplicaLink } else { FailureDetector },
             epoch: random.u64(..),
             address: random.bool().then(|| "host:7401".to_owned()),
         };
@@ -63,13 +60,8 @@ fn hellos_arrive_as_they_were_sent() {
 fn a_ping_and_its_pong_differ_in_kind_alone() {
     let (node, incarnation) = (NodeId(2), Incarnation(u64::MAX));
     let replaced = vec![Replaced { node, incarnation, generation: 1 }; NODES_MAX];
-    let ping = Ping {
-        number: u64::MAX,
-        replaced,
-        clock: WallTime(5),
-        wants_digest: true,
-        digest: vec![7],
-    };
+    let (number, clock) = (u64::MAX, WallTime(5));
+    let ping = Ping { number, replaced, clock, wants_digest: true, digest: vec![7] };
     let question = encoded(|out| ping.encode(out));
     let answer = encoded(|out| ping.encode_pong(out));
     assert_eq!(sole_frame(&question).kind, FrameKind::Ping);
@@ -93,27 +85,21 @@ fn an_unknown_purpose_is_refused() {
 fn the_handshake_encoding_is_stable() {
     let cluster = ClusterId(0x0102_0304_0506_0708);
     let (node, incarnation) = (NodeId(2), Incarnation(0x1112_1314_1516_1718));
-    let protocol = PROTOCOL_VERSION;
+    let (protocol, core) = (PROTOCOL_VERSION, CoreId(1));
     let client = ClientHello { protocol, cluster, group: GroupId(5) };
     let refusal = Some("no".to_owned());
-    let to_client = ClientHelloReply {
-        protocol,
-        cluster,
-        node,
-        core: CoreId(1),
-        smp: 4,
-        refusal: refusal.clone(),
-    };
+    let to_client =
+        ClientHelloReply { protocol, cluster, node, core, smp: 4, refusal: refusal.clone() };
     let peer = PeerHello {
         protocol,
         cluster,
         node,
         incarnation,
-        core: CoreId(1),
+        core,
         wanted_core: CoreId(3),
         smp: 4,
         wanted_node: NodeId(7),
-        purpose: PeerPurpose::FailureDetector,
+        purpose: FailureDetector,
         epoch: 6,
         address: None,
     };

@@ -235,15 +235,9 @@ impl Message<'_> {
             Message::Taken { epoch, ref slots } => {
                 Fields { kind: Kind::Taken, epoch, gained: slots, ..none }
             }
-            Message::Progress {
-                group,
-                epoch,
-                members_epoch,
-                incoming: arriving,
-                outgoing: leaving,
-            } => {
+            Message::Progress { group, epoch, members_epoch, incoming, outgoing } => {
                 let (kind, name) = (Kind::Progress, Index(members_epoch));
-                Fields { kind, epoch, group, name, arriving, leaving, ..none }
+                Fields { kind, epoch, group, name, arriving: incoming, leaving: outgoing, ..none }
             }
             Message::Census { round } => Fields { kind: Kind::Census, next: round, ..none },
             Message::Award(ref award) => award.to_wire_fields(Kind::Award),

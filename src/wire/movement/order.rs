@@ -250,12 +250,12 @@ impl Order<'_> {
             Order::Reconcile {
                 epoch,
                 map: data,
-                lost_groups: ref abandoned,
+                ref lost_groups,
                 ref suspect_slots,
                 ref emptied_slots,
                 torn_slots: ref torn,
             } => {
-                let (groups, gained, lost) = (abandoned, suspect_slots, emptied_slots);
+                let (groups, gained, lost) = (lost_groups, suspect_slots, emptied_slots);
                 Fields { kind: Kind::Reconcile, epoch, data, groups, gained, lost, torn, ..none }
             }
             Order::Expect { ref slots } => Fields { kind: Kind::Expect, gained: slots, ..none },
@@ -265,11 +265,11 @@ impl Order<'_> {
             Order::Piece { epoch, bytes } => {
                 Fields { kind: Kind::Piece, epoch, data: bytes, ..none }
             }
-            Order::Serve { epoch, slot, transfer: arrival } => {
-                Fields { kind: Kind::Serve, epoch, slot, name: arrival, ..none }
+            Order::Serve { epoch, slot, transfer } => {
+                Fields { kind: Kind::Serve, epoch, slot, name: transfer, ..none }
             }
-            Order::RestartArrival { epoch, slot, transfer_id: arrival } => {
-                Fields { kind: Kind::RestartArrival, epoch, slot, name: arrival, ..none }
+            Order::RestartArrival { epoch, slot, transfer_id } => {
+                Fields { kind: Kind::RestartArrival, epoch, slot, name: transfer_id, ..none }
             }
             Order::Freeze { epoch, slot } => Fields { kind: Kind::Freeze, epoch, slot, ..none },
             Order::Drop { epoch, slot, freeze_index } => {

@@ -188,10 +188,8 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
         }
         schema::Body::ProposeResponse => {
             let response = message.body_as_propose_response().expect(MISSING_BODY_PANIC);
-            PeerBody::ProposeResponse {
-                request: response.request(),
-                result: read_result(&response),
-            }
+            let result = read_result(&response);
+            PeerBody::ProposeResponse { request: response.request(), result }
         }
         _ => parse_node_body(message),
     }

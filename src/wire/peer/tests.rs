@@ -5,10 +5,7 @@ use crate::WireError;
 use crate::flat::{Field, append_flat};
 use crate::frame::{FrameEncoder, FrameKind};
 use crate::generated::peer as schema;
-use crate::tests::{encoded, sample_bodies, sole_frame};
-
-const HEAD: AppendHead =
-    AppendHead { previous_index: Index(3), previous_term: Term(1), commit_index: Index(2) };
+use crate::tests::{APPEND_HEAD, encoded, sample_bodies, sole_frame};
 
 fn entry(payload: &[u8]) -> PeerEntry<'_> {
     PeerEntry { term: Term(2), timestamp: 3, kind: 0, payload }
@@ -25,8 +22,7 @@ fn every_message_arrives_as_it_was_sent() {
         assert_eq!(builder.len(), sample_bodies().len());
         let buffer = encoded(|out| builder.finish(out));
         assert!(builder.is_empty());
-        let frame = sole_frame(&buffer);
-        let batch = parse_peer_batch(&frame).expect("a batch");
+        let batch = parse_peer_batch(&sole_frame(&buffer)).expect("a batch");
         assert_eq!(batch.len(), sample_bodies().len());
         // Appends and acknowledgements come first.
         let mut messages: Vec<_> = batch.messages().collect();
@@ -61,11 +57,10 @@ fn entries_arrive_as_they_were_sent() {
             payload: payload.clone().leak(),
         };
         for append in &appends {
-            builder.push_append(GroupId(1), Term(9), HEAD, append.iter().map(entry));
+            builder.push_append(GroupId(1), Term(9), APPEND_HEAD, append.iter().map(entry));
         }
         let buffer = encoded(|out| builder.finish(out));
-        let frame = sole_frame(&buffer);
-        let batch = parse_peer_batch(&frame).expect("a batch");
+        let batch = parse_peer_batch(&sole_frame(&buffer)).expect("a batch");
         assert_eq!(batch.len(), appends.len());
         for (message, sent) in batch.messages().zip(&appends) {
             // A parsed message can be pushed into a builder unchanged.
@@ -75,7 +70,7 @@ fn entries_arrive_as_they_were_sent() {
             else {
                 panic!("no append")
             };
-            assert_eq!(AppendHead { previous_index, previous_term, commit_index }, HEAD);
+            assert_eq!(AppendHead { previous_index, previous_term, commit_index }, APPEND_HEAD);
             assert_eq!(entries.len(), sent.len());
             assert!(entries.eq(sent.iter().map(entry)));
         }
@@ -97,13 +92,12 @@ fn many_small_messages_and_entries_pass() {
         let response =
             PeerBody::AppendResponse { match_index: Index(1), provisional: false, partial: false };
         builder.push(GroupId(0), Term(0), &response);
-        builder.push_append(GroupId(1), Term(1), HEAD, [entry(b""); 4].into_iter());
+        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, [entry(b""); 4].into_iter());
     }
     let buffer = encoded(|out| builder.finish(out));
-    let frame = sole_frame(&buffer);
-    assert_eq!(parse_peer_batch(&frame).expect("a batch").len(), 60_000);
+    assert_eq!(parse_peer_batch(&sole_frame(&buffer)).expect("a batch").len(), 60_000);
     let nothing = PeerEntry { term: Term(0), timestamp: 0, kind: 0, payload: &[] };
-    builder.push_append(GroupId(0), Term(0), HEAD, std::iter::repeat_n(nothing, 100_000));
+    builder.push_append(GroupId(0), Term(0), APPEND_HEAD, std::iter::repeat_n(nothing, 100_000));
     let buffer = encoded(|out| builder.finish(out));
     assert!(parse_peer_batch(&sole_frame(&buffer)).is_ok());
 }
@@ -114,12 +108,12 @@ fn a_batch_filled_to_the_limit_is_accepted() {
     let largest = vec![7; ENTRY_BYTES_MAX + CLIENT_FRAME_BODY_MAX];
     let mut count = 0;
     while builder.fits(1, largest.len()) {
-        builder.push_append(GroupId(1), Term(1), HEAD, std::iter::once(entry(&largest)));
+        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, std::iter::once(entry(&largest)));
         count += 1;
     }
     assert_eq!(count, 3);
     while builder.fits(1, 0) {
-        builder.push_append(GroupId(1), Term(1), HEAD, std::iter::once(entry(b"")));
+        builder.push_append(GroupId(1), Term(1), APPEND_HEAD, std::iter::once(entry(b"")));
     }
     let estimate = builder.len_bytes();
     let buffer = encoded(|out| builder.finish(out));
@@ -187,19 +181,14 @@ fn a_message_of_a_newer_kind_is_passed_on_as_unknown() {
     let mut encoder = FrameEncoder::default();
     let body = encoder.body();
     let newer = schema::TimeoutNow::create(body, &schema::TimeoutNowArgs {}).as_union_value();
-    let args = schema::MessageArgs {
-        group: 4,
-        body_type: schema::Body(99),
-        body: Some(newer),
-        ..Default::default()
-    };
+    let (body_type, newer) = (schema::Body(99), Some(newer));
+    let args = schema::MessageArgs { group: 4, body_type, body: newer, ..Default::default() };
     let messages = [schema::Message::create(body, &args)];
     let messages = Some(body.create_vector(&messages));
     let args = schema::PeerBatchArgs { messages, ..Default::default() };
     let root = schema::PeerBatch::create(body, &args);
     let buffer = encoded(|out| encoder.finish(FrameKind::PeerBatch, root, out));
-    let frame = sole_frame(&buffer);
-    let message = parse_peer_batch(&frame).expect("a batch").messages().next();
+    let message = parse_peer_batch(&sole_frame(&buffer)).expect("a batch").messages().next();
     let message = message.expect("one message");
     assert!(matches!(message.body, PeerBody::Unknown { kind: 99 }), "{message:?}");
 }

@@ -29,11 +29,8 @@ pub fn encode_answer(answer: &Answer) -> Vec<u8> {
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, MapBytesError> {
     let bytes = aligned_copy(bytes);
     let answer = verified_root::<schema::Answer<'_>>(&bytes)?;
-    Ok(if answer.refusal() == Code::None {
-        Ok(answer.epoch())
-    } else {
-        Err(read_refusal(&answer)?)
-    })
+    let is_accepted = answer.refusal() == Code::None;
+    Ok(if is_accepted { Ok(answer.epoch()) } else { Err(read_refusal(&answer)?) })
 }
 
 fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {

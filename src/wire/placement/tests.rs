@@ -11,11 +11,8 @@ use sunstar_placement::{
 };
 
 fn sample_node(id: u64) -> Node {
-    Node {
-        id: NodeId(id),
-        client_address: format!("höst{id}:1"),
-        peer_address: format!("höst{id}:2"),
-    }
+    let (client_address, peer_address) = (format!("höst{id}:1"), format!("höst{id}:2"));
+    Node { id: NodeId(id), client_address, peer_address }
 }
 
 fn group(id: u32) -> Group {
@@ -109,16 +106,8 @@ fn sample_schedule() -> Schedule {
 }
 
 fn sample_backup() -> BackupEntry {
-    let (location, node) = ("/b/1".to_owned(), Some(NodeId(1)));
-    BackupEntry {
-        location,
-        node,
-        cut_ms: Some(0),
-        bytes: 3,
-        follows: true,
-        begun_ms: 4,
-        noted_ms: 5,
-    }
+    let (location, node, cut_ms) = ("/b/1".to_owned(), Some(NodeId(1)), Some(0));
+    BackupEntry { location, node, cut_ms, bytes: 3, follows: true, begun_ms: 4, noted_ms: 5 }
 }
 
 #[test]
@@ -148,32 +137,26 @@ fn automatic_placement_commands_round_trip() {
     ];
     let others = [Command::SetPolicy(change), Command::AddNodeIn(sample_node(1), "a".to_owned())];
     for command in steps.into_iter().chain(backups.map(Command::Catalogue)).chain(others) {
-        assert_eq!(decode_command(&encode_command(&command)), Ok(command));
+        assert_eq!(round_trip(&command), Ok(command));
     }
+}
+
+fn round_trip(command: &Command) -> Result<Command, MapBytesError> {
+    decode_command(&encode_command(command))
 }
 
 fn master_bytes(master: &Master) -> Vec<u8> {
     let Master { map, history, next_group, users, recovery, policy, catalogue } = master;
-    encode_master_parts(
-        map,
-        history.iter(),
-        *next_group,
-        users,
-        recovery.as_deref(),
-        policy,
-        catalogue,
-    )
+    let recovery = recovery.as_deref();
+    encode_master_parts(map, history.iter(), *next_group, users, recovery, policy, catalogue)
 }
 
 fn sample_commands() -> Vec<Command> {
+    let incarnations = vec![(NodeId(4), Incarnation(u64::MAX))];
     let slots = [3, 4, 5, 9, SLOT_COUNT - 1].into_iter().filter_map(Slot::new).collect();
     vec![
         Command::Join { groups: 3, lanes: 1, incarnations: vec![] },
-        Command::Join {
-            groups: 1,
-            lanes: 3,
-            incarnations: vec![(NodeId(4), Incarnation(u64::MAX))],
-        },
+        Command::Join { groups: 1, lanes: 3, incarnations },
         Command::Leave { groups: vec![GroupId(2), GroupId(1)] },
         Command::Move { slots, to: GroupId(2) },
         Command::Move { slots: Slot::all().collect(), to: GroupId(2) },
@@ -195,7 +178,7 @@ fn values_round_trip_at_any_alignment() {
     assert_eq!(decode_master_parts(&master_bytes(&master())), Ok(master()));
     assert_eq!(decode_master_parts(&shifted(master_bytes(&master()))[1..]), Ok(master()));
     for command in sample_commands() {
-        assert_eq!(decode_command(&encode_command(&command)), Ok(command));
+        assert_eq!(round_trip(&command), Ok(command));
     }
 }
 
@@ -203,7 +186,7 @@ fn values_round_trip_at_any_alignment() {
 fn moved_slots_are_sorted_and_deduplicated() {
     let slots: Vec<Slot> = [9, 2, 3, 9].into_iter().filter_map(Slot::new).collect();
     let (ascending, to) = ([2, 3, 9].into_iter().filter_map(Slot::new).collect(), GroupId(1));
-    let read = decode_command(&encode_command(&Command::Move { slots, to }));
+    let read = round_trip(&Command::Move { slots, to });
     assert_eq!(read, Ok(Command::Move { slots: ascending, to }));
 }
 
@@ -230,17 +213,13 @@ fn invalid_slot_ranges_are_rejected() {
 fn exceeded_limits_are_named_in_the_error() {
     let too_many = |what, count, max| WireError::TooManyItems { what, count, max };
     let long = Node { client_address: "h".repeat(263), ..sample_node(1) };
-    assert_eq!(
-        decode_command(&encode_command(&Command::AddNode(long))),
-        Err(MapBytesError::Wire(WireError::LongAddress { length: 263 }))
-    );
+    let decoded = round_trip(&Command::AddNode(long));
+    assert_eq!(decoded, Err(MapBytesError::Wire(WireError::LongAddress { length: 263 })));
     let crowded = Map { nodes: vec![sample_node(1); 257], ..sample_map() };
     assert_eq!(decode_map_parts(&encode_map_parts(&crowded)), Err(too_many("nodes", 257, 256)));
     let split = Map { groups: vec![group(1); 16_385], ..sample_map() };
-    assert_eq!(
-        decode_map_parts(&encode_map_parts(&split)),
-        Err(too_many("groups", 16_385, 16_384))
-    );
+    let decoded = decode_map_parts(&encode_map_parts(&split));
+    assert_eq!(decoded, Err(too_many("groups", 16_385, 16_384)));
     let old = Master { history: vec![empty_change(); 4_097], ..master() };
     assert_eq!(decode_master_parts(&master_bytes(&old)), Err(too_many("epochs", 4_097, 4_096)));
 }
@@ -250,23 +229,17 @@ fn unknown_values_are_named_in_the_error() {
     let mut body = Body::new();
     let order = schema::Join::create(&mut body, &schema::JoinArgs::default());
     let (order_type, order) = (schema::Order(77), Some(order.as_union_value()));
-    let root = schema::Command::create(
-        &mut body,
-        &schema::CommandArgs { order_type, order, author: None, amendment: None },
-    );
+    let args = schema::CommandArgs { order_type, order, author: None, amendment: None };
+    let root = schema::Command::create(&mut body, &args);
     let what = "the shard master's command";
-    assert_eq!(
-        decode_command(&finish_body(body, root)),
-        Err(MapBytesError::Wire(WireError::UnknownValue { what, number: 77 }))
-    );
+    let decoded = decode_command(&finish_body(body, root));
+    assert_eq!(decoded, Err(MapBytesError::Wire(WireError::UnknownValue { what, number: 77 })));
     let mut body = Body::new();
     let args = schema::AnswerArgs { refusal: schema::Refusal(78), ..Default::default() };
     let root = schema::Answer::create(&mut body, &args);
     let what = "the shard master's refusal";
-    assert_eq!(
-        decode_answer(&finish_body(body, root)),
-        Err(MapBytesError::Wire(WireError::UnknownValue { what, number: 78 }))
-    );
+    let decoded = decode_answer(&finish_body(body, root));
+    assert_eq!(decoded, Err(MapBytesError::Wire(WireError::UnknownValue { what, number: 78 })));
 }
 
 #[test]

@@ -9,7 +9,7 @@ fn parse_commands(bytes: &[u8]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
     parse_chunked(bytes, &[])
 }
 
-/// Like `commands`, but feeds the input in chunks of these lengths, and then the rest.
+/// Like `parse_commands`, but feeds the input in chunks of these lengths, and then the rest.
 fn parse_chunked(bytes: &[u8], lengths: &[usize]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
     let mut parser = RequestParser::default();
     let mut found = Vec::new();
@@ -40,16 +40,9 @@ fn arrays_and_lines_may_follow_each_other() {
     let bytes = b"*2\r\n$3\r\nGET\r\n$3\r\na\r\n\r\nPING  \"a b\\x41\\n\" 'it\\'s'\r\n\r\n*0\r\n*-1\r\n*1\r\n$0\r\n\r\nset k v\n";
     let (found, error) = parse_commands(bytes);
     assert_eq!(error, None);
-    let expected = vec![
-        byte_strings(&["GET", "a\r\n"]),
-        byte_strings(&["PING", "a bA\n", "it's"]),
-        byte_strings(&[]),
-        byte_strings(&[]),
-        byte_strings(&[]),
-        byte_strings(&[""]),
-        byte_strings(&["set", "k", "v"]),
-    ];
-    assert_eq!(found, expected);
+    let expected: [&[&str]; 7] =
+        [&["GET", "a\r\n"], &["PING", "a bA\n", "it's"], &[], &[], &[], &[""], &["set", "k", "v"]];
+    assert_eq!(found, expected.map(byte_strings));
 }
 
 #[test]

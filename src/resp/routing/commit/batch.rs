@@ -153,9 +153,7 @@ impl Batch {
 
     pub(crate) fn commit_clients(&self) -> Clients {
         match &self.pool_state {
-            Some(party) if party.has_unrelated_txns => {
-                Clients::UnrelatedClients(party.common.clone())
-            }
+            Some(party) if party.has_unrelated_txns => Clients::Unrelated(party.common.clone()),
             _ if self.is_shared() => Clients::Batch,
             _ => Clients::OneClient,
         }

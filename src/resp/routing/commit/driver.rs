@@ -40,7 +40,7 @@ pub(crate) enum Clients {
     WokenClient(WallTime),
     Batch,
     /// Several clients whose transactions may share no key, but all need the listed groups.
-    UnrelatedClients(Vec<GroupId>),
+    Unrelated(Vec<GroupId>),
 }
 
 /// The gateway services that the transaction coordinator uses while it handles one event.
@@ -65,17 +65,13 @@ impl Commit {
             Clients::WokenClient(since) => (since, true),
             _ => (coordination.next_start_time(steps.now, steps.wall_time), false),
         };
-        let is_shared = matches!(whose, Clients::Batch | Clients::UnrelatedClients(_));
+        let is_shared = matches!(whose, Clients::Batch | Clients::Unrelated(_));
         let how = Start { since, method, is_woken, is_shared };
-        let preferred =
-            if let Clients::UnrelatedClients(common) = whose { common } else { Vec::new() };
+        let preferred = if let Clients::Unrelated(common) = whose { common } else { Vec::new() };
         let mut trial_run = None;
-        let mut host = GatewayHost {
-            shared: &coordination,
-            preferred: &preferred,
-            steps,
-            trial_run: &mut trial_run,
-        };
+        let shared = &coordination;
+        let mut host =
+            GatewayHost { shared, preferred: &preferred, steps, trial_run: &mut trial_run };
         let coordinator = Coordinator::begin(call, slots, how, &mut host);
         Self { coordination, coordinator, trial_run, size_probes: None, reply_bytes: 0, preferred }
     }
@@ -89,14 +85,8 @@ impl Commit {
         let mut host =
             GatewayHost { shared: &coordination, preferred: &[], steps, trial_run: &mut None };
         let coordinator = Coordinator::take_over(left, &mut host);
-        Self {
-            coordination,
-            coordinator,
-            trial_run: None,
-            size_probes: None,
-            reply_bytes: 0,
-            preferred: Vec::new(),
-        }
+        let (trial_run, size_probes, preferred) = Default::default();
+        Self { coordination, coordinator, trial_run, size_probes, reply_bytes: 0, preferred }
     }
 
     /// Handles the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
@@ -270,11 +260,11 @@ impl Host<Rope> for GatewayHost<'_, '_> {
 
     fn rehearse(&mut self, receipts: SlotPayloads, has_locks: bool) -> Cue {
         let (rehearsal, charge) = self.trial_run.as_mut().expect("it has begun");
-        let &mut Steps { now, free_budget: room, .. } = self.steps;
+        let &mut Steps { now, free_budget: free_bytes, .. } = self.steps;
         if self.shared.script_killer.maybe_kill(rehearsal, now) {
             return Cue::Done;
         }
-        let cue = rehearsal.resume(receipts, ResumeContext { now, has_locks, free_bytes: room });
+        let cue = rehearsal.resume(receipts, ResumeContext { now, has_locks, free_bytes });
         *charge = self.shared.empty_memory_charge.new_charge(rehearsal.memory_bytes());
         self.shared.charge_cache();
         if matches!(cue, Cue::Done) {

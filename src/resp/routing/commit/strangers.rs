@@ -33,7 +33,7 @@ const DURATION_SAMPLE_MAX: Micros = Micros::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct CommitPool {
-    /// The batches that are not overdue, oldest first. Those decided since `begin_batching` have no `pooling` state.
+    /// The batches that are not overdue, oldest first. Those decided since `begin_batching` have no `pool_state`.
     batches: VecDeque<SharedBatch>,
     /// For each group, the unstarted batch whose transactions all need that group.
     unstarted: Map<GroupId, SharedBatch>,
@@ -46,14 +46,8 @@ pub(super) struct CommitPool {
 
 impl Default for CommitPool {
     fn default() -> Self {
-        let (batches, unstarted, in_flight) = Default::default();
-        Self {
-            batches,
-            unstarted,
-            in_flight,
-            batch_weight_max: POOLED_WEIGHT_MAX,
-            mean_duration: Micros(0),
-        }
+        let (batches, unstarted, in_flight, mean_duration) = Default::default();
+        Self { batches, unstarted, in_flight, batch_weight_max: POOLED_WEIGHT_MAX, mean_duration }
     }
 }
 

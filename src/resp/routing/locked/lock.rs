@@ -163,9 +163,8 @@ impl PipelineLock {
             part.group = applied.place.group;
             part.refused_keys =
                 applied.value.strip_prefix(ACQUIRED_PREFIX).and_then(KeyLock::read_list);
-            self.deadline = self.deadline.min(
-                now + Micros(GRANT_GRACE_BASE.0 + GRANT_GRACE_FACTOR * now.since(self.start).0),
-            );
+            let grace = Micros(GRANT_GRACE_BASE.0 + GRANT_GRACE_FACTOR * now.since(self.start).0);
+            self.deadline = self.deadline.min(now + grace);
         }
     }
 

@@ -119,11 +119,9 @@ impl Pipeline {
         (self.reads_sent, self.in_flight) = (count, count);
         for (at, command) in queue.iter().take(count).enumerate() {
             let group = cx.view.group_of(command.slot);
-            self.pending_reads.push_back(FastRead {
-                baseline_entry: (group, known(group)),
-                hits_and_misses: 0,
-                reply: None,
-            });
+            let baseline_entry = (group, known(group));
+            let read = FastRead { baseline_entry, hits_and_misses: 0, reply: None };
+            self.pending_reads.push_back(read);
             send(cx, SequencerCall::ReadWithAge(at), command, &head, queue.call_of(command), true);
         }
     }

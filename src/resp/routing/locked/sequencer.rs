@@ -200,7 +200,7 @@ impl Sequencer {
             match pipeline.choose_strategy(cx, queue) {
                 Strategy::OneSlot(count) => pipeline.send_plain(cx, queue, count),
                 Strategy::OptimisticReads(count) => {
-                    pipeline.send_optimistic(cx, queue, count, seen)
+                    pipeline.send_optimistic(cx, queue, count, seen);
                 }
                 Strategy::Locked(count) => self.lock_waiters.push((connection, count)),
             }

@@ -26,11 +26,8 @@ impl Router {
             // order.
             Err(error) if command.has_only_keys_and_timeout() => return state.fail(error),
             _ if command.args.size() > SHORT_COMMAND_MAX => {
-                return cx.reject(
-                    state,
-                    state.command().container(),
-                    "ERR the keys to wait for exceed 256 KiB",
-                );
+                let error = "ERR the keys to wait for exceed 256 KiB";
+                return cx.reject(state, state.command().container(), error);
             }
             _ => state.client.last_active = cx.now,
         }

@@ -100,13 +100,8 @@ impl Router {
         // commit.
         let primary_slot = slots.last().copied();
         let phase = if serves { WaitPhase::ServingQueue(position) } else { phase };
-        self.try_work(
-            cx,
-            state,
-            command,
-            phase,
-            Work { primary_slot, ..Work::single(call, slots, Traits::empty()) },
-        )
+        let work = Work { primary_slot, ..Work::single(call, slots, Traits::empty()) };
+        self.try_work(cx, state, command, phase, work)
     }
 
     fn try_work(
@@ -140,10 +135,8 @@ impl Router {
         if let (WaitPhase::ServingQueue(_), Some((name, _))) =
             (phase, &current_wait(state).id_and_rank)
         {
-            let pop = std::mem::replace(
-                &mut work.calls,
-                call_of([SERVE_COMMAND, name.as_bytes()]).into(),
-            );
+            let serve = call_of([SERVE_COMMAND, name.as_bytes()]).into();
+            let pop = std::mem::replace(&mut work.calls, serve);
             work.calls.append(&pop);
         }
         self.run_attempt(cx, state, phase, work)
@@ -160,12 +153,8 @@ impl Router {
         wait.phase = phase;
         let waiting_since =
             wait.id_and_rank.as_ref().filter(|_| cx.rules.has_watchers()).map(|&(_, since)| since);
-        keep_waiting(self.execute(
-            cx,
-            state,
-            state.command().container(),
-            Work { traits: work.traits | Traits::TRY, waiting_since, ..work },
-        ))
+        let work = Work { traits: work.traits | Traits::TRY, waiting_since, ..work };
+        keep_waiting(self.execute(cx, state, state.command().container(), work))
     }
 }
 
@@ -175,11 +164,8 @@ pub(super) fn current_wait(state: &mut Connection) -> &mut MultiWait {
 
 fn work_for_all_keys(wait: &MultiWait, command: &BlockingCommand<'_>) -> Work {
     let slots = command.keys.iter().map(|key| Slot::of_key(key)).collect();
-    Work::single(
-        command.full_call(wait.last_stream_ids.as_deref().unwrap_or_default()).into(),
-        slots,
-        Traits::empty(),
-    )
+    let call = command.full_call(wait.last_stream_ids.as_deref().unwrap_or_default());
+    Work::single(call.into(), slots, Traits::empty())
 }
 
 /// Keeps a command waiting unless it was rejected, so that it is executed again when its attempt has ended.

@@ -116,14 +116,8 @@ pub(super) fn renew_watchers(cx: &mut Context, connection: ConnectionId, wait: &
         let ticket =
             cx.submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
         let ticket = *watcher.ticket.insert(ticket.expect("only short commands wait"));
-        cx.put_in_flight(
-            ticket,
-            Pending {
-                connection,
-                shape: Shape::Watcher,
-                ..cx.detached_pending(AccessMode::Write.on_slot(slot))
-            },
-        );
+        let detached = cx.detached_pending(AccessMode::Write.on_slot(slot));
+        cx.put_in_flight(ticket, Pending { connection, shape: Shape::Watcher, ..detached });
     }
 }
 
@@ -211,11 +205,8 @@ fn add_grouped_watchers(
 fn add(wait: &mut MultiWait, command: &BlockingCommand<'_>, slot: Slot, key_positions: Vec<usize>) {
     wait.watchers_created += 1;
     let name = wait.id_and_rank.as_ref().map_or("", |(name, _)| name);
-    let id = format!(
-        "{name}/{}{}",
-        wait.watchers_created,
-        if wait.may_share_pops { JOINABLE_ID_SUFFIX } else { "" }
-    );
+    let suffix = if wait.may_share_pops { JOINABLE_ID_SUFFIX } else { "" };
+    let id = format!("{name}/{}{suffix}", wait.watchers_created);
     let command =
         command.watcher_call(&key_positions, wait.last_stream_ids.as_deref().unwrap_or_default());
     wait.watchers.push(Watcher {

@@ -1,15 +1,11 @@
 //! Encoding tests with the states, commands and responses of a real shard master.
 
 use sunstar_base::checksum::crc32c;
-use sunstar_base::limits::ANNEX_MAX;
+use sunstar_base::limits::{ANNEX_MAX, AUTHOR_MAX, USER_TABLE_MAX};
 use sunstar_placement::{
-    GROUPS_MAX, GroupInfo, HANDOVER_RANGES_KEPT, HANDOVERS_KEPT, HISTORY_ITEMS_MAX, META, MapParts,
-    Master, NodeInfo,
+    AmendedGroup, GROUPS_MAX, GroupInfo, HANDOVER_RANGES_KEPT, HANDOVERS_KEPT, HISTORY_ITEMS_MAX,
+    META, MapAmendment, MapParts, Master, NodeInfo,
 };
-
-use sunstar_base::limits::{AUTHOR_MAX, USER_TABLE_MAX};
-
-use sunstar_placement::{AmendedGroup, MapAmendment};
 
 use super::*;
 
@@ -20,12 +16,9 @@ fn sample_node(id: u64) -> NodeInfo {
 
 fn sample_commands() -> Vec<Command> {
     let some = |step| Slot::all().step_by(step).collect::<Vec<Slot>>();
+    let incarnations = (1..=3).map(|id| (NodeId(id), Incarnation(id << 9))).collect();
     vec![
-        Command::Join {
-            groups: 3,
-            lanes: 2,
-            incarnations: (1..=3).map(|id| (NodeId(id), Incarnation(id << 9))).collect(),
-        },
+        Command::Join { groups: 3, lanes: 2, incarnations },
         Command::AddNode(sample_node(4)),
         Command::Move { slots: some(3), to: GroupId(2) },
         Command::AddNode(NodeInfo { client_address: "elsewhere:1".to_owned(), ..sample_node(4) }),
@@ -42,7 +35,7 @@ fn sample_commands() -> Vec<Command> {
     ]
 }
 
-/// Returns a shard master that has applied all of `commands()`.
+/// Returns a shard master that has applied all of `sample_commands()`.
 fn sample_master() -> Master {
     let nodes = (1..=3).map(sample_node).collect();
     let mut master = Master::new(ShardMap::initial(nodes, 3).expect("valid"));
@@ -91,10 +84,8 @@ fn the_bytes_never_change() {
         sample_commands().iter().flat_map(encode_command).collect(),
         sample_answers().iter().filter(is_released).flat_map(encode_answer).collect(),
     ];
-    assert_eq!(
-        all.map(|bytes| crc32c(&bytes)),
-        [0xa19e_a69a, 0xfae3_2967, 0xbc69_0aa5, 0x493a_6c3c]
-    );
+    let checksums = all.map(|bytes| crc32c(&bytes));
+    assert_eq!(checksums, [0xa19e_a69a, 0xfae3_2967, 0xbc69_0aa5, 0x493a_6c3c]);
 }
 
 #[test]
@@ -114,7 +105,7 @@ fn a_master_is_read_as_it_was_written() {
 #[test]
 fn commands_and_answers_are_read_as_they_were_written() {
     for command in sample_commands() {
-        assert_eq!(decode_command(&encode_command(&command)), Ok(command));
+        assert_eq!(round_trip(&command), Ok(command));
     }
     for answer in sample_answers() {
         assert_eq!(decode_answer(&encode_answer(&answer)), Ok(answer));
@@ -173,12 +164,10 @@ fn the_largest_state_fits_where_it_is_kept() {
         epoch,
         at: WallTime(1),
         reason: Reason::AddNode(NodeId(1)),
-        ranges: Vec::new(),
         nodes: ListDiff { new: Vec::new(), old_items: vec![old_node(NodeId(1))] },
         groups: ListDiff { new: Vec::new(), old_items: (1..=groups).map(old_group).collect() },
         old_meta_group: Some(old_group(0)),
-        drain_diff: Vec::new(),
-        toggled_leaving: Vec::new(),
+        ..empty_change()
     };
     let most = u32::try_from(GROUPS_MAX).expect("few");
     let ranges = Slot::all()
@@ -200,22 +189,13 @@ fn the_largest_state_fits_where_it_is_kept() {
         handovers: (2..HANDOVERS_KEPT as u64 + 2).map(handover).collect(),
     };
     let history: Vec<_> = (0..changes as u64).map(change).collect();
-    let bytes = encode_master_parts(
-        &map,
-        history.iter(),
-        GroupId(most + 1),
-        &UserTable { version: 1, bytes: vec![0; USER_TABLE_MAX] },
-        None,
-        &Policy {
-            zones: (1..=256).map(|id| (NodeId(id), "z".repeat(63))).collect(),
-            ..Policy::default()
-        },
-        &Catalogue {
-            schedule: None,
-            began_ms: None,
-            backups: vec![BackupEntry { location: "l".repeat(1_024), ..sample_backup() }; 1_000],
-        },
-    );
+    let users = UserTable { version: 1, bytes: vec![0; USER_TABLE_MAX] };
+    let zones = (1..=256).map(|id| (NodeId(id), "z".repeat(63))).collect();
+    let policy = Policy { zones, ..Policy::default() };
+    let backups = vec![BackupEntry { location: "l".repeat(1_024), ..sample_backup() }; 1_000];
+    let catalogue = Catalogue { schedule: None, began_ms: None, backups };
+    let next = GroupId(most + 1);
+    let bytes = encode_master_parts(&map, history.iter(), next, &users, None, &policy, &catalogue);
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
 }
 
@@ -226,7 +206,7 @@ fn layouts_are_read_back_in_commands_maps_and_the_history() {
     let outgrown = Layout::Outgrown { busy_percent: 97, throughput_percent: 410 };
     for layout in [Layout::New, outgrown, Layout::Pinned, Layout::Spread, Layout::Gathered] {
         let command = Command::Arrange(layout);
-        assert_eq!(decode_command(&encode_command(&command)).unwrap(), command);
+        assert_eq!(round_trip(&command).unwrap(), command);
         master.apply(&command, WallTime(0)).unwrap();
         assert_eq!(decode_master(&encode_master(&master)).unwrap(), master);
     }
@@ -243,5 +223,5 @@ fn an_amendment_is_read_back_with_its_command() {
         incarnations: vec![(NodeId(5), Incarnation(7))],
     };
     let command = Command::Drain(NodeId(2)).with_amendment(Some(amendment));
-    assert_eq!(decode_command(&encode_command(&command)).unwrap(), command);
+    assert_eq!(round_trip(&command).unwrap(), command);
 }
