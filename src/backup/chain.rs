@@ -137,7 +137,7 @@ pub struct Verifier {
     file_count: u64,
     /// The checksum of the last file.
     checksum: u32,
-    /// A summary of each slot's last chunk. Its `puts` is the total over all chunks of that copy of the slot.
+    /// A summary of each slot's last chunk. Its `put_hash` is the total over all chunks of that copy of the slot.
     slot_summaries: Vec<Option<PieceSummary>>,
     /// The number and time of the last restore point.
     last_restore_point: (u64, WallTime),
@@ -328,12 +328,8 @@ impl BackupWriter {
         let (number, last) = self.verifier.last_restore_point;
         // Force increasing times, because the clock may have been set back.
         let time = time.max(WallTime(last.0.saturating_add(1)));
-        let cut = RestorePoint {
-            number: number + 1,
-            time,
-            content_hash: self.verifier.total_hash(),
-            expiry_offsets,
-        };
+        let content_hash = self.verifier.total_hash();
+        let cut = RestorePoint { number: number + 1, time, content_hash, expiry_offsets };
         self.verifier.add_restore_point(&cut)?;
         self.buffer.push(KIND_RESTORE_POINT);
         push_blob(&mut self.buffer, &cut.encode());

@@ -45,12 +45,8 @@ impl Backup {
     /// Continues a backup whose files have all been read by the verifier `chain`.
     pub fn resume(chain: Verifier) -> Self {
         let id = chain.identity().backup_id;
-        Self {
-            id,
-            writer: BackupWriter::new(chain),
-            cut_finder: CutFinder::new(id),
-            log_indices: VecMap::new(),
-        }
+        let writer = BackupWriter::new(chain);
+        Self { id, writer, cut_finder: CutFinder::new(id), log_indices: VecMap::new() }
     }
 
     /// Adds a restore point: finds a consistent state of the cluster, and stores the changes up to it.
@@ -141,11 +137,8 @@ impl Backup {
                 paced.clear();
             }
             let busiest_node_bytes = paced.values().copied().max().unwrap_or(0);
-            host.progress(Progress {
-                slots_left,
-                full_copy_bytes: paced.values().sum(),
-                busiest_node_bytes,
-            })?;
+            let full_copy_bytes = paced.values().sum();
+            host.progress(Progress { slots_left, full_copy_bytes, busiest_node_bytes })?;
             self.renew_pins(host, &mut renewed);
         }
         Ok(())
@@ -175,10 +168,8 @@ impl Backup {
         let fetched = FetchReply::parse(response).map_err(|error| source.transient_error(error))?;
         let mut whole_bytes = 0;
         for bytes in fetched.chunks {
-            let piece = self
-                .writer
-                .push_chunk(bytes)
-                .map_err(|damage| corruption_error(source, &damage))?;
+            let piece =
+                self.writer.push_chunk(bytes).map_err(|it| corruption_error(source, &it))?;
             task.next_chunk = if piece.ends_round { 0 } else { piece.sequence + 1 };
             whole_bytes += if piece.old_hash == 0 { bytes.len() } else { 0 };
             if self.writer.buffered_bytes() >= FILE_TARGET_BYTES {

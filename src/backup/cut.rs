@@ -73,20 +73,15 @@ impl CutFinder {
             self.pin_until_consistent(host, &sources, &paused, None)
         };
         request_all(host, &paused, |replica| {
-            let image = collected.as_ref().ok().and_then(|(_, images)| images.get(&replica));
-            Request::Backup(
-                self.backup_id,
-                BackupStep::Resume { keep_index: image.map(|it| it.index) },
-            )
+            let image = collected.as_ref().ok().and_then(|(_, snapshots)| snapshots.get(&replica));
+            let keep_index = image.map(|it| it.index);
+            Request::Backup(self.backup_id, BackupStep::Resume { keep_index })
         });
-        let (time, images) = collected?;
-        let has_all_groups =
-            images.len() == map.groups.len() && images.values().all(|it| it.epoch <= map.epoch);
-        Ok(ConsistentCut {
-            time,
-            slot_sources: locate_slots(&images, has_all_groups)?,
-            snapshots: images,
-        })
+        let (time, snapshots) = collected?;
+        let has_all_groups = snapshots.len() == map.groups.len()
+            && snapshots.values().all(|it| it.epoch <= map.epoch);
+        let slot_sources = locate_slots(&snapshots, has_all_groups)?;
+        Ok(ConsistentCut { time, snapshots, slot_sources })
     }
 
     /// Asks the source replicas to keep only their newest `images` snapshots. If a request is lost, they expire later.
@@ -187,9 +182,8 @@ impl CutFinder {
             images.retain(|replica, _| sources.binary_search(replica).is_ok());
             let time = host.now();
             let mut is_confirmed = true;
-            for (read, source) in
-                request_all(host, sources, |_| Request::Read).into_iter().zip(sources)
-            {
+            let reads = request_all(host, sources, |_| Request::Read);
+            for (read, source) in reads.into_iter().zip(sources) {
                 is_confirmed &= read?.index == images[source].index;
             }
             if is_confirmed {

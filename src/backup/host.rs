@@ -114,7 +114,7 @@ impl Request {
     pub fn encode(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
         match self.clone() {
             Self::Backup(backup_id, step) => {
-                BackupRequest { request, group, backup_id, step }.encode(out)
+                BackupRequest { request, group, backup_id, step }.encode(out);
             }
             Self::Read => {
                 // The key is arbitrary, because even a `WrongSlot` response carries the log index.
@@ -166,16 +166,9 @@ pub(crate) fn request_all(
     let questions: Vec<_> = replicas.iter().map(|&replica| (replica, question(replica))).collect();
     let responses = host.exchange(&questions);
     assert_eq!(responses.len(), replicas.len(), "one response for each question");
-    let named = responses.into_iter().zip(replicas);
-    named
-        .map(|(response, replica)| {
-            response.map_err(|cause| {
-                if cause == PERMISSION_ERROR {
-                    BackupError::Fatal(cause)
-                } else {
-                    replica.transient_error(cause)
-                }
-            })
-        })
-        .collect()
+    let check = |(response, replica): (Result<_, String>, &Replica)| match response {
+        Err(cause) if cause == PERMISSION_ERROR => Err(BackupError::Fatal(cause)),
+        response => response.map_err(|cause| replica.transient_error(cause)),
+    };
+    responses.into_iter().zip(replicas).map(check).collect()
 }

@@ -60,9 +60,7 @@ mod tests {
 
     #[test]
     fn a_part_that_would_be_too_long_is_refused_before_it_is_unpacked() {
-        assert_eq!(
-            decompress_file(compress_file(&vec![0; (16 << 20) + 1])),
-            Err(Damage::BadRecord)
-        );
+        let file = compress_file(&vec![0; (16 << 20) + 1]);
+        assert_eq!(decompress_file(file), Err(Damage::BadRecord));
     }
 }

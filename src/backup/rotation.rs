@@ -53,10 +53,8 @@ mod tests {
         for (bytes_max, node_bytes) in [(usize::MAX, 512 << 10), (30_000, 1_000)] {
             let mut rotation = SourceQueue::default();
             for group in 0..960 {
-                rotation.push_back(Replica {
-                    group: GroupId(group),
-                    node: NodeId((group / 32).into()),
-                });
+                let node = NodeId((group / 32).into());
+                rotation.push_back(Replica { group: GroupId(group), node });
             }
             for _ in 0..32 / GROUPS_PER_NODE_MAX {
                 let mut asked = [0; 30];

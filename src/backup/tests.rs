@@ -55,15 +55,12 @@ fn full_and_incremental_chunks(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
 }
 
 fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
-    let mut writer = BackupWriter::new(Verifier::with_identity(BackupIds {
-        backup_id,
-        cluster: ClusterId(0xc1),
-    }));
+    let identity = BackupIds { backup_id, cluster: ClusterId(0xc1) };
+    let mut writer = BackupWriter::new(Verifier::with_identity(identity));
     full_and_incremental_chunks(1_000).map(|round| {
         writer.push_chunk(&round[0]).unwrap();
-        writer
-            .push_restore_point(WallTime(7), Slot::all().map(|slot| (slot, -2)).collect())
-            .unwrap();
+        let offsets = Slot::all().map(|slot| (slot, -2)).collect();
+        writer.push_restore_point(WallTime(7), offsets).unwrap();
         writer.seal().1
     })
 }

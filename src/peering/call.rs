@@ -141,10 +141,8 @@ mod tests {
         call.mark_connecting(token);
         assert_eq!((call.socket(), call.ready_socket()), (Some(token), None));
         call.mark_up(token);
-        assert_eq!(
-            (call.socket(), call.ready_socket(), call.is_down()),
-            (Some(token), Some(token), false)
-        );
+        assert_eq!((call.socket(), call.ready_socket()), (Some(token), Some(token)));
+        assert!(!call.is_down());
         assert!(call.mark_down(Time(20_000_000)) && call.is_down());
         assert!(call.try_start(Time(20_050_000)), "50 ms later");
     }

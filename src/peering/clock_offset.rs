@@ -74,11 +74,8 @@ mod tests {
     /// Simulates a ping at local time 10,000 to a clock that is `ahead`, with the one-way delays `there` and `back`.
     fn simulate_ping(ahead: i64, there: u64, back: u64) -> ClockOffset {
         let theirs = (10_000 + there).checked_add_signed(ahead).expect("a small one");
-        ClockOffset::from_round_trip(
-            WallTime(theirs),
-            WallTime(10_000 + there + back),
-            Micros(there + back),
-        )
+        let took = Micros(there + back);
+        ClockOffset::from_round_trip(WallTime(theirs), WallTime(10_000 + took.0), took)
     }
 
     #[test]

@@ -134,15 +134,9 @@ mod tests {
     }
 
     fn connected_detector(since: Time) -> Detector<u64> {
-        let mut dialer = Dialer::default();
-        dialer.mark_up(1);
-        Detector {
-            dialer,
-            reply_at: since,
-            ping_at: since,
-            polled_at: since,
-            ..Detector::default()
-        }
+        let mut detector = Detector { polled_at: since, ..Detector::default() };
+        detector.mark_up(since, 1);
+        detector
     }
 
     #[test]
@@ -151,19 +145,16 @@ mod tests {
         assert_eq!(detector.poll(time_at(0), TIMEOUT), Action::Connect);
         assert_eq!(detector.poll(time_at(10), TIMEOUT), Action::Nothing, "it is being looked up");
         let mut detector = connected_detector(time_at(20));
-        let wishes: Vec<(u64, Action<u64>)> = (30..=530)
+        let actions: Vec<(u64, Action<u64>)> = (30..=530)
             .step_by(10)
             .map(|millis| (millis, detector.poll(time_at(millis), TIMEOUT)))
-            .filter(|(_, wish)| *wish != Action::Nothing)
+            .filter(|(_, action)| *action != Action::Nothing)
             .collect();
         let token = 1;
         let asked = [(220, Action::Ping(token, 1)), (420, Action::Ping(token, 2))];
-        assert_eq!(wishes[..2], asked);
-        assert_eq!(
-            wishes[2..],
-            [(530, Action::Close(token))],
-            "500 ms and a tick after it was heard"
-        );
+        assert_eq!(actions[..2], asked);
+        let closed = [(530, Action::Close(token))];
+        assert_eq!(actions[2..], closed, "500 ms and a tick after it was heard");
     }
 
     #[test]

@@ -55,10 +55,8 @@ mod tests {
     fn a_cluster_id_encodes_its_lanes_and_is_unchanged_for_one() {
         let lanes = InitialLaneCounts::new("sunstar", &NODES, None);
         assert_eq!(lanes.founders(1), Some(Founders::new("sunstar", &NODES)));
-        assert_eq!(
-            lanes.founders(2).unwrap().random_id(2, 0xc0ff_ee00),
-            ClusterId(0xc0ff_ee00_9616_8eca)
-        );
+        let two_lanes = lanes.founders(2).unwrap();
+        assert_eq!(two_lanes.random_id(2, 0xc0ff_ee00), ClusterId(0xc0ff_ee00_9616_8eca));
         assert_eq!([lanes.founders(0), lanes.founders(3)], [None; 2]);
         for count in [1, 2] {
             assert_eq!(lanes.lanes_of(lanes.founders(count).unwrap().random_id(6, 7)), Some(count));

@@ -22,6 +22,8 @@ mod clones;
 mod deadlines;
 mod detector;
 mod first_lanes;
+#[cfg(test)]
+mod fixtures;
 mod handshake;
 mod identity;
 mod incarnations;

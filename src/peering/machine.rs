@@ -247,10 +247,8 @@ impl<S: Copy + Ord> Peering<S> {
             self.forget_node(now, node);
         }
         for node in map.nodes.iter().filter(|node| is_member && node.id != me) {
-            let peer = self
-                .nodes
-                .entry(node.id)
-                .or_insert_with(|| PeerNode { lost_at: now, ..PeerNode::default() });
+            let unreached = || PeerNode { lost_at: now, ..PeerNode::default() };
+            let peer = self.nodes.entry(node.id).or_insert_with(unreached);
             if self.settings.core == CoreId(0) && !peer.dormant {
                 self.detectors.entry(node.id).or_default();
             }

@@ -133,6 +133,13 @@ pub(crate) mod tests {
         Registry::new(Incarnations::parse(&disk.text).expect("what was stored"))
     }
 
+    /// Returns a new registry that has met only n2, as `incarnation`.
+    fn registry_with_n2(incarnation: u64, disk: &mut Disk) -> Registry {
+        let mut registry = open_registry(&Disk::default());
+        registry.admit(NOW, N2, Incarnation(incarnation), disk).expect("the first");
+        registry
+    }
+
     fn report(incarnation: u64, generation: u64) -> Replaced {
         Replaced { node: N2, incarnation: Incarnation(incarnation), generation }
     }
@@ -141,77 +148,60 @@ pub(crate) mod tests {
     fn an_incarnation_once_seen_is_the_only_one_until_it_is_replaced() {
         let disk = &mut Disk::default();
         let mut registry = open_registry(disk);
-        assert_eq!(registry.admit(NOW, NodeId(2), Incarnation(0xA), disk), Ok(()));
+        assert_eq!(registry.admit(NOW, N2, Incarnation(0xA), disk), Ok(()));
         assert_eq!(registry.admit(NOW, NodeId(3), Incarnation(0xB), disk), Ok(()));
-        assert_eq!(registry.admit(NOW, NodeId(2), Incarnation(0xA), disk), Ok(()));
+        assert_eq!(registry.admit(NOW, N2, Incarnation(0xA), disk), Ok(()));
 
         let mut reopened = open_registry(disk);
-        let error =
-            reopened.admit(NOW, NodeId(2), Incarnation(0xC), disk).expect_err("another disk");
+        let error = reopened.admit(NOW, N2, Incarnation(0xC), disk).expect_err("another disk");
         let (known, claimed) = (Incarnation(0xA), Incarnation(0xC));
         let other = IncarnationMismatch { node: N2, known, claimed };
         assert_eq!(error, NotAdmitted::OtherIncarnation(other));
         assert_eq!(reopened.admit(NOW, NodeId(3), Incarnation(0xB), disk), Ok(()));
-        assert!(
-            reopened.incarnations.is_first(N2) && reopened.incarnations.replacements().is_empty()
-        );
+        assert!(reopened.incarnations.is_first(N2));
+        assert!(reopened.incarnations.replacements().is_empty());
 
         assert_eq!(reopened.replace(1, N2, Incarnation(0xC), disk), Ok(true));
         assert_eq!(reopened.replace(1, N2, Incarnation(0xC), disk), Ok(false), "it counts already");
         let mut reopened = open_registry(disk);
-        assert_eq!(reopened.admit(NOW, NodeId(2), Incarnation(0xC), disk), Ok(()));
-        assert!(
-            reopened.admit(NOW, NodeId(2), Incarnation(0xA), disk).is_err(),
-            "the old disk is refused for ever"
-        );
-        assert_eq!(
-            (reopened.incarnations.is_first(N2), reopened.incarnations.replacements()),
-            (false, vec![report(0xC, 1)])
-        );
+        assert_eq!(reopened.admit(NOW, N2, Incarnation(0xC), disk), Ok(()));
+        reopened
+            .admit(NOW, N2, Incarnation(0xA), disk)
+            .expect_err("the old disk is refused for ever");
+        assert!(!reopened.incarnations.is_first(N2));
+        assert_eq!(reopened.incarnations.replacements(), [report(0xC, 1)]);
     }
 
     #[test]
     fn the_higher_generation_wins() {
         let disk = &mut Disk::default();
-        let mut registry = open_registry(disk);
-        registry.admit(NOW, N2, Incarnation(0xA), disk).expect("the first");
-        assert!(
-            !registry.merge(&report(0xF, 0), disk),
-            "who met it first elsewhere does not matter"
-        );
+        let mut registry = registry_with_n2(0xA, disk);
+        assert!(!registry.merge(&report(0xF, 0), disk), "generation 0 replaces nothing");
         assert!(registry.merge(&report(0xC, 2), disk));
         assert!(!registry.merge(&report(0xF, 1), disk) && !registry.merge(&report(0xC, 2), disk));
-        assert!(
-            !registry.merge(&report(0xB, 2), disk) && registry.merge(&report(0xD, 2), disk),
-            "one wins"
-        );
+        assert!(!registry.merge(&report(0xB, 2), disk));
+        assert!(registry.merge(&report(0xD, 2), disk), "one wins");
         assert_eq!(registry.replace(1, N2, Incarnation(0xE), disk), Ok(true));
         assert_eq!(
             registry.incarnations.replacements(),
             [report(0xE, 3)],
-            "however early it is by this clock"
+            "despite an early clock"
         );
         assert!(!registry.merge(&report(0xE, 4), disk), "the same one, let in elsewhere too");
         assert_eq!(registry.incarnations.replacements(), [report(0xE, 4)]);
         // The first incarnation that a node sees may itself be a replacement.
         let disk = &mut Disk::default();
-        let mut registry = open_registry(disk);
-        registry.admit(NOW, N2, Incarnation(0xE), disk).expect("the first");
-        assert!(
-            registry.incarnations.is_first(N2)
-                && registry.merge(&report(0xE, 3), disk)
-                && !registry.incarnations.is_first(N2)
-        );
+        let mut registry = registry_with_n2(0xE, disk);
+        assert!(registry.incarnations.is_first(N2));
+        assert!(registry.merge(&report(0xE, 3), disk));
+        assert!(!registry.incarnations.is_first(N2));
     }
 
     /// One node admits 0xE and fails before announcing that. The others later admit 0xC without it.
     #[test]
     fn an_unannounced_replacement_yields_to_a_later_one() {
         let disk = &mut Disk::default();
-        let (mut lost, mut other) = (open_registry(disk), open_registry(disk));
-        for registry in [&mut lost, &mut other] {
-            registry.admit(NOW, N2, Incarnation(0xA), disk).expect("the first");
-        }
+        let (mut lost, mut other) = (registry_with_n2(0xA, disk), registry_with_n2(0xA, disk));
         assert_eq!(lost.replace(1_700_000_000, N2, Incarnation(0xE), disk), Ok(true));
         let mut back = open_registry(disk);
         assert_eq!(other.replace(1_700_000_600, N2, Incarnation(0xC), disk), Ok(true));
@@ -224,8 +214,7 @@ pub(crate) mod tests {
     #[test]
     fn rejected_incarnations_are_listed_while_they_retry() {
         let disk = &mut Disk::default();
-        let mut registry = open_registry(disk);
-        registry.admit(NOW, N2, Incarnation(0xA), disk).expect("the first");
+        let mut registry = registry_with_n2(0xA, disk);
         let refused =
             |registry: &Registry, at| registry.incarnations.refused(at).collect::<Vec<_>>();
         for number in 1..200 {
@@ -242,8 +231,7 @@ pub(crate) mod tests {
     #[test]
     fn no_incarnation_is_accepted_while_the_disk_is_full() {
         let disk = &mut Disk::default();
-        let mut registry = open_registry(disk);
-        registry.admit(NOW, N2, Incarnation(0xA), disk).expect("the first");
+        let mut registry = registry_with_n2(0xA, disk);
         disk.is_full = true;
         let n3 = NodeId(3);
         let error = registry.admit(NOW, n3, Incarnation(0xB), disk).expect_err("no room");
@@ -253,10 +241,8 @@ pub(crate) mod tests {
         assert_eq!(registry.replace(1, N2, Incarnation(0xC), disk), Err(NoSpace { node: N2 }));
         assert!(!registry.merge(&report(0xC, 1), disk), "it is told again");
         let reopened = open_registry(disk);
-        assert_eq!(
-            (reopened.incarnations.known(N2), reopened.incarnations.known(n3)),
-            (registry.incarnations.known(N2), None)
-        );
+        assert_eq!(reopened.incarnations.known(N2), registry.incarnations.known(N2));
+        assert_eq!(reopened.incarnations.known(n3), None);
         assert_eq!(registry.incarnations.known(N2).map(|known| known.incarnation.0), Some(0xA));
 
         disk.is_full = false;

@@ -81,12 +81,8 @@ impl ReactorConfig {
 
     /// The identity that the core's log and snapshots carry.
     pub(crate) fn identity(&self) -> wal::LogOwner {
-        wal::LogOwner {
-            cluster: self.cluster,
-            node: self.node,
-            incarnation: self.incarnation,
-            core: self.core,
-        }
+        let Self { cluster, node, incarnation, core, .. } = *self;
+        wal::LogOwner { cluster, node, incarnation, core }
     }
 
     /// Returns the total bytes that the node's state machines may reach through entries without a memory reservation.

@@ -216,12 +216,8 @@ pub(crate) fn from_wire(
         }
         PeerBody::Unknown { .. } => return None,
         PeerBody::Append { previous_index, previous_term, commit_index, entries } => {
-            MessageBody::Append {
-                previous_index,
-                previous_term,
-                commit_index,
-                entries: copy_entries(previous_index, entries)?,
-            }
+            let entries = copy_entries(previous_index, entries)?;
+            MessageBody::Append { previous_index, previous_term, commit_index, entries }
         }
         PeerBody::PreVote { last_index, last_term } => {
             MessageBody::PreVote { last_index, last_term }

@@ -13,7 +13,6 @@ use crate::messages::whereabouts::GroupLocation;
 use crate::peers::Peers;
 use crate::pubsub::broker::Broker;
 use crate::pubsub::routes::ClusterNodes;
-use crate::state::agreement::Divergences;
 use crate::state::clients::Outbox;
 use crate::state::clients::beat::BatchTimer;
 use crate::state::clients::read_copies::ReadCopies;
@@ -41,10 +40,10 @@ pub(crate) struct Core {
     /// A newer shard map whose write to disk is overdue. It is used only for moving slots.
     pub overdue_map: Option<Rc<ShardMap>>,
     /// The messages to send to other cores of this node at the end of the event-loop turn.
-    pub core_sends: Vec<CoreSend>,
+    pub mesh_sends: Vec<CoreSend>,
     /// The bytes of slot migration messages that are queued until the end of the event-loop turn.
     pub inbox_bytes: usize,
-    /// The memory used by all replicas: the sum of their `counted`.
+    /// The memory used by all replicas: the sum of their `last_usage`.
     pub usage: MemoryUsage,
     /// Discarded state machines whose memory is not freed yet.
     pub garbage: GarbageQueue,
@@ -67,25 +66,23 @@ pub(crate) struct Core {
     pub snapshots: Snapshots,
     pub broker: Broker,
     pub directory: GroupDirectory,
-    pub divergences: Divergences,
+    /// How often the core has found that replicas differ.
+    pub divergences: u64,
 }
 
 impl Core {
     pub(crate) fn new(config: ReactorConfig, persistence: Persistence) -> Self {
         let map = Rc::new(config.shard_map.clone());
         let directory = GroupDirectory::new(&map);
+        let run_id = config.seed.rotate_left(32) ^ config.wall_offset;
         Self {
             has_joined: false,
-            broker: Broker::new(
-                config.core,
-                config.smp,
-                config.seed.rotate_left(32) ^ config.wall_offset,
-            ),
+            broker: Broker::new(config.core, config.smp, run_id),
             memory: CoreMemory::new(&config),
             config,
             map,
             overdue_map: None,
-            core_sends: Vec::new(),
+            mesh_sends: Vec::new(),
             inbox_bytes: 0,
             directory,
             persistence,
@@ -101,7 +98,7 @@ impl Core {
             reclaim_at: None,
             last_unique_id: 0,
             snapshots: Snapshots::default(),
-            divergences: Divergences::default(),
+            divergences: 0,
         }
     }
 
@@ -114,6 +111,11 @@ impl Core {
         self.directory.find(group).map(|known| known.leader)
     }
 
+    /// Whether `node` is this node, or a peer that is up.
+    pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
+        node == self.config.node || self.peers.is_up(node)
+    }
+
     /// Returns an ID that this core has not used since the process started.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.last_unique_id += 1;
@@ -122,17 +124,15 @@ impl Core {
 
     /// Returns the earliest timer of batched requests, the log, snapshots and memory reclamation.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        [
+        let deadlines = [
             self.batcher.release_at(),
             self.persistence.deadline(),
             self.disk_stall.deadline(),
             self.snapshots.deadline(),
             self.reclaim_at,
             self.read_copies.sweep_at,
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Frees the memory of discarded state machines, up to the limit for one event-loop turn.
@@ -163,7 +163,7 @@ impl Core {
 
     pub(crate) fn broadcast_to_cores(&mut self, message: impl Fn() -> CoreMessage) {
         let others = (0..self.config.smp).map(CoreId).filter(|to| *to != self.config.core);
-        self.core_sends.extend(others.map(|to| CoreSend { to, message: message() }));
+        self.mesh_sends.extend(others.map(|to| CoreSend { to, message: message() }));
     }
 
     /// Asks all monitored nodes for a group's members and leader, by sending them this core's view. A node with a newer
@@ -190,10 +190,8 @@ impl Core {
     }
 
     pub(crate) fn broker_and_nodes(&mut self) -> (&mut Broker, ClusterNodes<'_>) {
-        (
-            &mut self.broker,
-            ClusterNodes { local_node: self.config.node, map: &self.map, peers: &self.peers },
-        )
+        let Self { broker, config, map, peers, .. } = self;
+        (broker, ClusterNodes { local_node: config.node, map, peers })
     }
 
     /// Returns the total size of the node's state machines, using the last reported values for other cores.

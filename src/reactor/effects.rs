@@ -231,7 +231,7 @@ pub enum CoreMessage {
     SlotMigration {
         /// The group whose leader gets the message.
         group: GroupId,
-        /// A frame of kind `SlotMigration`.
+        /// A frame of kind `Movement`.
         bytes: AlignedBuf,
     },
 }

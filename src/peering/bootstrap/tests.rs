@@ -19,14 +19,8 @@ fn lane_counts(count: u64) -> InitialLaneCounts {
 /// Creates a node with an empty data directory, as one of `count` initial nodes.
 fn new_node(node: NodeId, count: u64, state: InitialState, now: Time) -> Bootstrap {
     let listed = (1..=count).map(|id| (NodeId(id), format!("n{id}")));
-    Bootstrap::new(
-        now,
-        node,
-        listed,
-        FoundingConfig { founders: founders(count), groups: None, state },
-        lane_counts(count),
-        SECOND,
-    )
+    let founding = FoundingConfig { founders: founders(count), groups: None, state };
+    Bootstrap::new(now, node, listed, founding, lane_counts(count), SECOND)
 }
 
 /// Ticks for ten seconds, or until the node has decided. `reply`: what each other node answers.
@@ -37,12 +31,8 @@ fn decide(
     for _ in 0..1_000 {
         let now = node.ticked_at + Micros::from_millis(10);
         for (address, PeerHello { wanted_node, .. }) in node.tick(now) {
-            node.handle_reply(
-                now,
-                wanted_node,
-                &address,
-                reply(wanted_node).ok_or_else(|| "down".to_owned()),
-            );
+            let reply = reply(wanted_node).ok_or_else(|| "down".to_owned());
+            node.handle_reply(now, wanted_node, &address, reply);
         }
         if let Some(origin) = node.decision()? {
             return Ok(Some(origin));
@@ -62,10 +52,8 @@ fn a_pause_does_not_count_towards_the_wait_for_peers() {
     assert_eq!((node.decision(), node.blocker()), (Ok(None), None));
     assert_eq!(decide(&mut node, |_| None), Ok(Some(StartMode::Founder)));
     assert_eq!(node.ticked_at, Time(62_000_000));
-    assert_eq!(
-        new_node(N1, 1, InitialState::New, Time(0)).decision(),
-        Ok(Some(StartMode::Founder))
-    );
+    let declared_new = new_node(N1, 1, InitialState::New, Time(0));
+    assert_eq!(declared_new.decision(), Ok(Some(StartMode::Founder)));
 }
 
 #[test]
@@ -73,10 +61,8 @@ fn an_older_peer_prevents_founding_but_a_foreign_node_does_not() {
     for (founders, origin) in [(founders(1), None), (founders(2), Some(StartMode::Founder))] {
         let mut node = new_node(N1, 1, InitialState::Auto, Time(0));
         let cluster = founders.derived_id(4);
-        node.handle_hello(
-            Time(0),
-            PeerHello { cluster, node: NodeId(2), wanted_node: N1, ..PeerHello::default() },
-        );
+        let hello = PeerHello { cluster, node: NodeId(2), wanted_node: N1, ..PeerHello::default() };
+        node.handle_hello(Time(0), hello);
         assert_eq!(node.blocker().is_some_and(|text| text.contains("--join")), origin.is_none());
         assert_eq!(decide(&mut node, |_| None), Ok(origin));
     }
@@ -99,10 +85,8 @@ fn one_peer_that_knows_the_node_outweighs_those_that_do_not() {
 #[test]
 fn a_blocked_node_reports_the_reason() {
     let mut node = new_node(NodeId(2), 2, InitialState::Auto, Time(0));
-    assert_eq!(
-        decide(&mut node, |node| Some(member_reply(node, founders(3).derived_id(6), false))),
-        Ok(None)
-    );
+    let foreign = founders(3).derived_id(6);
+    assert_eq!(decide(&mut node, |node| Some(member_reply(node, foreign, false))), Ok(None));
     assert!(node.blocker().unwrap().contains("--initial-nodes must be the same"));
     node.founding.groups = Some(24);
     let refused =

@@ -1,19 +1,10 @@
 use sunstar_base::{GroupId, Incarnation};
-use sunstar_placement::NodeInfo;
 
 use super::*;
-
-fn test_map() -> ShardMap {
-    let node = |id| NodeInfo {
-        id: NodeId(id),
-        client_address: format!("host{id}:1"),
-        peer_address: format!("host{id}:2"),
-    };
-    ShardMap::initial(vec![node(1), node(2), node(3)], 6).expect("three nodes")
-}
+use crate::fixtures::initial_map;
 
 fn with_local_node(check: impl Fn(&LocalNode<'_>)) {
-    let shard_map = test_map();
+    let shard_map = initial_map(1..=3, 6);
     check(&LocalNode { cluster: ClusterId(7), node: NodeId(1), smp: 2, shard_map: &shard_map });
 }
 
@@ -40,12 +31,7 @@ fn valid_reply() -> PeerHelloReply {
         node: NodeId(2),
         incarnation: Incarnation(80),
         smp: 2,
-        refusal: None,
-        map: None,
-        resp_address: None,
-        plain_address: None,
-        has_met: false,
-        came_later: false,
+        ..PeerHelloReply::default()
     }
 }
 
@@ -89,10 +75,8 @@ fn each_invalid_handshake_gets_its_specific_refusal() {
 fn an_answer_must_come_from_the_node_that_was_called() {
     with_local_node(|local| {
         assert_eq!(local.check_reply(NodeId(2), &valid_reply()), Ok(()));
-        assert_eq!(
-            local.check_reply(NodeId(3), &valid_reply()),
-            Err(Refusal::WrongNode { wanted: NodeId(3), actual: NodeId(2) })
-        );
+        let wrong_node = Refusal::WrongNode { wanted: NodeId(3), actual: NodeId(2) };
+        assert_eq!(local.check_reply(NodeId(3), &valid_reply()), Err(wrong_node));
         let coreless = PeerHelloReply { smp: 0, ..valid_reply() };
         assert_eq!(local.check_reply(NodeId(2), &coreless), Err(Refusal::NoCores));
         let myself = PeerHelloReply { node: NodeId(1), ..valid_reply() };
@@ -110,9 +94,7 @@ fn a_client_may_omit_the_cluster_id_but_not_send_a_wrong_one() {
     with_local_node(|local| {
         assert_eq!(local.check_client(&hello(0)), Ok(()));
         assert_eq!(local.check_client(&hello(7)), Ok(()));
-        assert_eq!(
-            local.check_client(&hello(8)),
-            Err(Refusal::WrongCluster { theirs: 8, ours: 7 })
-        );
+        let wrong_cluster = Refusal::WrongCluster { theirs: 8, ours: 7 };
+        assert_eq!(local.check_client(&hello(8)), Err(wrong_cluster));
     });
 }

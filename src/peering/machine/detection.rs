@@ -135,10 +135,8 @@ impl<S: Copy + Ord> Peering<S> {
         tracing::info!(%node, %incarnation, smp, "node up");
         let is_first = self.incarnations().is_first(node);
         let addresses = [reply.resp_address, reply.plain_address];
-        self.broadcast_event(
-            now,
-            PeerEvent::Up(ReachedNode { node, incarnation, is_first, smp }, addresses),
-        );
+        let reached = ReachedNode { node, incarnation, is_first, smp };
+        self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         Ok(())
     }
 
@@ -225,11 +223,8 @@ impl<S: Copy + Ord> Peering<S> {
             let addresses = [peer.resp_address.clone(), peer.plain_address.clone()];
             self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         } else {
-            self.close_all(
-                now,
-                |role| role == Role::Answered(Dial::Detector(node)),
-                || Ending::Superseded,
-            );
+            let detector = Role::Answered(Dial::Detector(node));
+            self.close_all(now, |role| role == detector, || Ending::Superseded);
         }
     }
 

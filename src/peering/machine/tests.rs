@@ -1,11 +1,11 @@
 //! Tests of two nodes on a simulated network without delay.
 
 use sunstar_base::AlignedBuf;
-use sunstar_placement::NodeInfo;
 use sunstar_wire::frame::trusted_frames;
 
 use super::links::QUEUED_BYTES_MAX;
 use super::*;
+use crate::fixtures::{initial_map, settings};
 use crate::registry::tests::Disk;
 use crate::{Founders, InitialState};
 
@@ -25,43 +25,20 @@ struct NodePair {
 }
 
 fn test_map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
-    let info = |&id: &u64| NodeInfo {
-        id: NodeId(id),
-        client_address: format!("n{id}:1"),
-        peer_address: format!("n{id}:2"),
-    };
-    let mut map = ShardMap::initial(nodes.iter().map(info).collect(), 1).unwrap();
+    let mut map = initial_map(nodes.iter().copied(), 1);
     map.epoch = epoch;
     Rc::new(map)
 }
 
 fn new_node(id: u64, incarnation: u64) -> Peering<u32> {
-    let settings = Settings {
-        cluster: ClusterId(7),
-        founding_config: None,
-        node: NodeId(id),
-        incarnation: Incarnation(incarnation),
-        core: CoreId(0),
-        smp: 1,
-        election_timeout: Micros::from_secs(1),
-        resp_address: None,
-        plain_address: None,
-        encode_map: |_| vec![1],
-    };
+    let settings = settings(ClusterId(7), NodeId(id), Incarnation(incarnation));
     Peering::new(START, settings, test_map(&[1, 2], 1), Incarnations::default())
 }
 
 impl NodePair {
     fn connected() -> Self {
-        let nodes = [new_node(1, 1), new_node(2, 1)];
-        let mut pair = Self {
-            nodes,
-            now: START,
-            sockets: 0,
-            is_cut: false,
-            link_bytes: 0,
-            events: Vec::new(),
-        };
+        let (nodes, events) = ([new_node(1, 1), new_node(2, 1)], Vec::new());
+        let mut pair = Self { nodes, now: START, sockets: 0, is_cut: false, link_bytes: 0, events };
         assert_eq!(pair.run(5_000), ["n1 up", "n2 up"]);
         pair
     }

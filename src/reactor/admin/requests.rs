@@ -23,7 +23,7 @@ impl Administration {
         let LeaderRequest { ticket, group, kind, .. } = question;
         match kind {
             Kind::Group => {
-                self.answer_group(core, Caller::Local(ticket), group, parse_answer(body))
+                self.answer_group(core, Caller::Local(ticket), group, parse_answer(body));
             }
             Kind::Placement => self.answer_local_placement(core, ticket, parse_answer(body)),
         }
@@ -61,12 +61,8 @@ impl Administration {
             let message = format!("{node} led {group} last, and leads it no longer");
             return Err(refusal(GroupError::NoLeader, message));
         }
-        if !host.core.peers.send_body(
-            leader,
-            group,
-            Term(0),
-            &PeerBody::AdminRequest { request, body },
-        ) {
+        let message = PeerBody::AdminRequest { request, body };
+        if !host.core.peers.send_body(leader, group, Term(0), &message) {
             return Err(leader_unreachable(leader, group));
         }
         self.in_flight.insert(request, (leader, question));
@@ -93,11 +89,7 @@ impl Administration {
                 let answer = AdminOutcome::Group(answer);
                 self.answers.push(AdminAnswer { ticket, answer });
             }
-            Caller::Node(node, request) => {
-                let body = &serde_json::to_vec(&answer).expect("an answer is plain data");
-                let reply = PeerBody::AdminReply { request, body };
-                core.peers.send_body(node, group, Term(0), &reply);
-            }
+            Caller::Node(node, request) => send_answer(core, node, group, request, &answer),
         }
     }
 
@@ -109,11 +101,7 @@ impl Administration {
     ) {
         match asker {
             Caller::Local(ticket) => self.answer_local_placement(core, ticket, answer),
-            Caller::Node(node, request) => {
-                let body = &serde_json::to_vec(&answer).expect("an answer is plain data");
-                let reply = PeerBody::AdminReply { request, body };
-                core.peers.send_body(node, META, Term(0), &reply);
-            }
+            Caller::Node(node, request) => send_answer(core, node, META, request, &answer),
         }
     }
 
@@ -129,6 +117,11 @@ impl Administration {
 
 fn leader_unreachable(leader: NodeId, group: GroupId) -> GroupRefusal {
     refusal(GroupError::NoLeader, format!("{leader} led {group} last and cannot be reached"))
+}
+
+fn send_answer(core: &mut Core, to: NodeId, group: GroupId, request: u64, answer: &impl Serialize) {
+    let body = &serde_json::to_vec(answer).expect("an answer is plain data");
+    core.peers.send_body(to, group, Term(0), &PeerBody::AdminReply { request, body });
 }
 
 fn parse_answer<T: DeserializeOwned>(body: &[u8]) -> Result<T, GroupRefusal> {

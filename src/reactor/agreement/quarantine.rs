@@ -146,11 +146,10 @@ impl Replica {
         if !self.is_leader() {
             return;
         }
-        let is_up = |node| node == own || core.peers.is_up(node);
+        let is_up = |node| core.is_reachable(node);
         let configuration = self.raft.configuration();
-        let Some(judgement) =
-            self.divergence.hashes.add_hash(from, index, hash, configuration, is_up)
-        else {
+        let judgement = self.divergence.hashes.add_hash(from, index, hash, configuration, is_up);
+        let Some(judgement) = judgement else {
             return;
         };
         self.log_divergence(&judgement);
@@ -158,18 +157,15 @@ impl Replica {
             HashVerdict::Equal => {}
             HashVerdict::Diverged { majority_hash, members } => {
                 for &member in members.iter().filter(|&&member| member != own) {
-                    self.send_state_message(
-                        core,
-                        member,
-                        HashMessage::Verdict { index, hash: majority_hash },
-                    );
+                    let verdict = HashMessage::Verdict { index, hash: majority_hash };
+                    self.send_state_message(core, member, verdict);
                 }
                 if members.contains(&own) {
                     self.quarantine(core, now);
                 }
             }
             HashVerdict::NoMajority => {
-                core.divergences.0 += 1;
+                core.divergences += 1;
                 let Some(hash) = self.divergence.hashes.recorded_at(index) else { return };
                 let members: Vec<NodeId> = self.raft.configuration().members().collect();
                 for member in members.into_iter().filter(|&member| member != own) {
@@ -211,8 +207,8 @@ impl Replica {
         index: Index,
         right: u64,
     ) {
-        let Some(own) = self.divergence.hashes.recorded_at(index).filter(|own| *own != right)
-        else {
+        let recorded = self.divergence.hashes.recorded_at(index);
+        let Some(own) = recorded.filter(|own| *own != right) else {
             return;
         };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, right)]);
@@ -227,7 +223,7 @@ impl Replica {
         let Some(own) = self.divergence.hashes.recorded_at(index) else { return };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, hash)]);
         self.divergence.hashes.record_mismatch(index, hashes);
-        core.divergences.0 += 1;
+        core.divergences += 1;
         self.log_divergence(&HashVerdict::NoMajority);
     }
 
@@ -241,7 +237,7 @@ impl Replica {
             "the state of this replica is not that of the majority: it serves nothing until it has \
              the leader's. If this comes again, replace this node, and check its memory"
         );
-        core.divergences.0 += 1;
+        core.divergences += 1;
         self.enter_quarantine(core, now);
     }
 

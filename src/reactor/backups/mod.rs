@@ -90,13 +90,8 @@ impl Backups {
             let bytes_max = bytes + count * machine.map_or(0, Machine::bytes);
             let is_pinned =
                 session.had_image_dropped && now.since(session.last_read_at) < IDLE_TIMEOUT;
-            costs.push(Cost {
-                group,
-                used_for: ImageUse::Backup(backup),
-                bytes,
-                bytes_max,
-                is_pinned,
-            });
+            let used_for = ImageUse::Backup(backup);
+            costs.push(Cost { group, used_for, bytes, bytes_max, is_pinned });
         }
     }
 

@@ -14,6 +14,7 @@ use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
+use crate::state::clients::Outbox;
 use crate::state::movement::state::{NO_GROUP, runs_of};
 
 /// How long writes are still accepted after a majority's disks have filled. Meanwhile followers append to their
@@ -58,13 +59,8 @@ impl Replica {
     ) {
         let (elsewhere, context) =
             (self.slot_redirects(frame, &core.map), self.reply_context(core));
-        core.outbox.answers.reject_with_redirects(
-            waiting,
-            outcome,
-            &elsewhere,
-            context,
-            &mut core.outbox.replies,
-        );
+        let Outbox { answers, replies } = &mut core.outbox;
+        answers.reject_with_redirects(waiting, outcome, &elsewhere, context, replies);
     }
 
     /// Returns the frame's slots that this group does not serve, each with the group to try instead.

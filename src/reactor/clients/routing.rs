@@ -22,7 +22,6 @@ use crate::messages::requests::{Origin, Waiter};
 use crate::messages::whereabouts::GroupLocation;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
-use crate::state::clients::Outbox;
 use crate::state::clients::answers::Header;
 use crate::state::clients::queue::payload_of;
 use crate::state::clients::waits::SUSPEND_SESSION;
@@ -136,9 +135,7 @@ fn admit_write(
     let crowded = host.exceeds_in_flight(length);
     if let Err(refusal) = admit_commands(host, i, lane, length) {
         let (context, detail) = (host.replicas[i].reply_context(&host.core), refusal.to_string());
-        let Outbox { answers, replies } = &mut host.core.outbox;
-        let outcome = Outcome::Overloaded;
-        answers.refuse(waiting, outcome, Some(&detail), context, replies);
+        host.core.outbox.answer(waiting, Err((Outcome::Overloaded, &detail)), context);
         return None;
     }
     let replica = &mut host.replicas[i];
@@ -227,13 +224,12 @@ fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Fra
             core.outbox.answers.blocked_clients.record_forwarded(connection, home);
         }
         let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
-        core.core_sends.push(CoreSend { to: home, message });
+        core.mesh_sends.push(CoreSend { to: home, message });
         return;
     }
     let leader = known.map(|known| known.leader);
     let context = Header { group, epoch: core.map.epoch, leader };
-    let Outbox { answers, replies } = &mut core.outbox;
-    answers.refuse(waiting, Outcome::WrongGroup, None, context, replies);
+    core.outbox.refuse_all(&[waiting], Outcome::WrongGroup, context);
 }
 
 /// Rejects a frame as `Overloaded`, because the queue to its group's core is full.
@@ -243,8 +239,7 @@ pub(crate) fn reject_unforwarded(core: &mut Core, connection: ConnectionId, byte
     let waiting = Waiter { origin: Origin { core: None, connection }, request };
     let leader = core.known_leader(group);
     let context = Header { group, epoch: core.map.epoch, leader };
-    let Outbox { answers, replies } = &mut core.outbox;
-    answers.refuse(waiting, Outcome::Overloaded, None, context, replies);
+    core.outbox.refuse_all(&[waiting], Outcome::Overloaded, context);
 }
 
 /// Answers with the shard map and the leaders known here. The slots of a group that has had no
@@ -269,37 +264,28 @@ fn answer_map(host: &mut Host, waiting: Waiter) {
     let smp = |node| {
         if node == config.node { config.smp } else { host.core.peers.smp(node).unwrap_or(0) }
     };
+    let nodes = map.nodes.iter().map(|node| NodeView {
+        node: node.id,
+        client_address: node.client_address.clone(),
+        smp: smp(node.id),
+    });
+    let groups = map.groups.iter().map(|group| {
+        let known = host.core.directory.find(group.id).expect("a group of the map");
+        let leader = host.nearest_leader_of(group.id).unwrap_or(known.leader);
+        GroupView {
+            group: group.id,
+            members: known.configuration.members().collect(),
+            leader,
+            other_leaders: others(group.id, leader),
+        }
+    });
+    let ranges = map.serving_ranges(is_led).into_iter();
     let view = ClusterView {
         cluster: config.cluster,
         epoch: map.epoch,
-        nodes: map
-            .nodes
-            .iter()
-            .map(|node| NodeView {
-                node: node.id,
-                client_address: node.client_address.clone(),
-                smp: smp(node.id),
-            })
-            .collect(),
-        groups: map
-            .groups
-            .iter()
-            .map(|group| {
-                let known = host.core.directory.find(group.id).expect("a group of the map");
-                let leader = host.nearest_leader_of(group.id).unwrap_or(known.leader);
-                GroupView {
-                    group: group.id,
-                    members: known.configuration.members().collect(),
-                    leader,
-                    other_leaders: others(group.id, leader),
-                }
-            })
-            .collect(),
-        slots: map
-            .serving_ranges(is_led)
-            .into_iter()
-            .map(|(first, last, group)| SlotRun { first, last, group })
-            .collect(),
+        nodes: nodes.collect(),
+        groups: groups.collect(),
+        slots: ranges.map(|(first, last, group)| SlotRun { first, last, group }).collect(),
     };
     host.core.outbox.replies.send_map(waiting, view);
 }
@@ -323,9 +309,8 @@ pub(crate) fn handle_client_closed(
 ) {
     if core.is_none() {
         for to in host.core.outbox.answers.blocked_clients.take_forwarded(connection) {
-            host.core
-                .core_sends
-                .push(CoreSend { to, message: CoreMessage::ClientClosed { connection } });
+            let message = CoreMessage::ClientClosed { connection };
+            host.core.mesh_sends.push(CoreSend { to, message });
         }
     }
     let origin = Origin { core, connection };

@@ -45,8 +45,7 @@ impl Host {
         order: &Order<'_>,
     ) -> Result<(Term, Index), GroupRefusal> {
         if self.core.persistence.is_full() {
-            let message = "the disk of the group's leader is full".to_owned();
-            return Err(refusal(GroupError::NoRoom, message));
+            return Err(refusal(GroupError::NoRoom, "the disk of the group's leader is full"));
         }
         let mut payload = Vec::new();
         order.encode(&mut payload);

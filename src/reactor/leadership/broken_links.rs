@@ -66,12 +66,8 @@ pub(super) fn report_broken_links(host: &mut Host, now: Time) -> bool {
         let is_unfit = is_slow || !missed.is_empty();
         if is_unfit && all_tell {
             let named: Vec<_> = missed.keys().map(|voter| voter.0.to_le_bytes()).collect();
-            let missed = if is_slow { &[] } else { &named[..] };
-            replica.notify_voters(
-                core,
-                replica.group,
-                &Message::LinkBroken { node, unreachable: missed },
-            );
+            let unreachable = if is_slow { &[] } else { &named[..] };
+            replica.notify_voters(core, replica.group, &Message::LinkBroken { node, unreachable });
         }
         any |= is_unfit;
     }

@@ -10,7 +10,7 @@ use sunstar_placement::{Command, META, Master, Refusal, Verdict, Violation};
 use sunstar_wire::movement::Order;
 
 use super::Placement;
-use super::checks::PlacementChecks;
+use super::checks::{PlacementChecks, busy_refusal};
 use super::leader::{QueuedRequest, Request, build_supervisor_view};
 use crate::admin::Administration;
 use crate::convert::map::encode_command_by;
@@ -52,14 +52,8 @@ impl Placement {
         let is_supervised = self.sends_reports || self.leader.supervisor.has_reports();
         if !operation.moves_data() || !is_supervised {
             let command = self.command_for(host, i, &operation)?;
-            return self.propose_request(
-                host,
-                now,
-                i,
-                Request { caller, operation },
-                command,
-                author.as_deref(),
-            );
+            let request = Request { caller, operation };
+            return self.propose_request(host, now, i, request, command, author.as_deref());
         }
         // Reject duplicates, so that a request retried after a timeout is not executed twice.
         if self.admission_queue.len() == QUEUE_LENGTH_MAX
@@ -92,22 +86,14 @@ impl Placement {
         let Some(mut first) = self.admission_queue.pop_front() else { return };
         let (asker, leader) =
             (first.request.caller, host.index_of(META).filter(|&i| host.replicas[i].may_decide()));
-        let deposed = || {
-            refusal(
-                GroupError::NoLeader,
-                "another node took over; nothing was done here".to_owned(),
-            )
-        };
+        let deposed =
+            || refusal(GroupError::NoLeader, "another node took over; nothing was done here");
         let begun = leader.ok_or_else(deposed).and_then(|i| {
             match self.decide_admission(host, now, i, &mut first)? {
-                Admission::Admitted(command) => self.propose_request(
-                    host,
-                    now,
-                    i,
-                    first.request,
-                    command,
-                    first.author.as_deref(),
-                ),
+                Admission::Admitted(command) => {
+                    let author = first.author.as_deref();
+                    self.propose_request(host, now, i, first.request, command, author)
+                }
                 Admission::Deferred if now < first.arrived_at + QUEUE_WAIT_MAX => {
                     self.admission_queue.push_front(first);
                     Ok(())
@@ -204,7 +190,7 @@ impl Placement {
 
 fn unreachable_nodes(core: &Core, master: &Master) -> BTreeSet<NodeId> {
     let nodes = master.latest().nodes.iter().map(|node| node.id);
-    nodes.filter(|&node| node != core.config.node && !core.peers.is_up(node)).collect()
+    nodes.filter(|&node| !core.is_reachable(node)).collect()
 }
 
 /// For a `Fits` query: the command that the map would get if the named nodes had joined the group.
@@ -215,23 +201,13 @@ fn hypothetical_command(master: &Master, operation: &PlacementOperation) -> Opti
     let hosts =
         nodes.iter().filter(|&&node| map.node(node).is_some() && !map.draining.contains(&node));
     let members: BTreeSet<_> = info.members.iter().chain(hosts).copied().collect();
-    Some(Command::SetMembers {
-        group: *group,
-        members: members.into_iter().collect(),
-        epoch: info.members_epoch,
-    })
-}
-
-fn busy_refusal() -> GroupRefusal {
-    refusal(
-        GroupError::NotReady,
-        "what was asked of the shard master before is not done yet".to_owned(),
-    )
+    let members = members.into_iter().collect();
+    Some(Command::SetMembers { group: *group, members, epoch: info.members_epoch })
 }
 
 fn objection_to_refusal(objection: &Violation, version: ClusterVersion) -> GroupRefusal {
     let upgrade = "finish the upgrade, after which the cluster can choose other nodes; or ";
     let first = if version.rules().amends_placements() { "" } else { upgrade };
     let remedy = format!("{first}{}; --force overrules this check", objection.remedy());
-    GroupRefusal { remedy, ..refusal(GroupError::Refused, objection.to_string()) }
+    refusal(GroupError::Refused, objection.to_string()).with_remedy(remedy)
 }

@@ -45,8 +45,7 @@ impl PlacementChecks<'_> {
     /// Checks the conditions of an operation that the map alone does not show.
     fn check_operation(&self, operation: &PlacementOperation) -> Result<(), GroupRefusal> {
         let Some(master) = &self.replica.shard_master.master else {
-            let message = "the shard master is not there yet".to_owned();
-            return Err(refusal(GroupError::NotReady, message));
+            return Err(refusal(GroupError::NotReady, "the shard master is not there yet"));
         };
         let map = master.latest();
         match operation {
@@ -85,10 +84,8 @@ impl PlacementChecks<'_> {
                 .map_err(|cause| refusal(GroupError::Invalid, cause)),
             CatalogueChange::Note(note) if note.node.is_some() && !is_guarded => {
                 self.check_log_applied()?;
-                catalogue
-                    .accepts_change(change)
-                    .then_some(())
-                    .ok_or_else(|| refused_by_master(&Refusal::NoChange))
+                let is_accepted = catalogue.accepts_change(change);
+                if is_accepted { Ok(()) } else { Err(refused_by_master(&Refusal::NoChange)) }
             }
             _ => Ok(()),
         }
@@ -98,24 +95,21 @@ impl PlacementChecks<'_> {
         if self.replica.machine.rules().has_layouts() {
             return Ok(());
         }
-        let message = "gathering and spreading need version 5 of the cluster".to_owned();
-        let remedy = "finish the upgrade, or use `sunstar ctl move`".to_owned();
-        Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) })
+        let message = "gathering and spreading need version 5 of the cluster";
+        let remedy = "finish the upgrade, or use `sunstar ctl move`";
+        Err(refusal(GroupError::Refused, message).with_remedy(remedy))
     }
 
     /// Checks that all nodes are up. The map does not record liveness, and would place replicas on nodes that are down.
     fn check_all_up(&self, master: &Master) -> Result<(), GroupRefusal> {
         let mut hosts = master.policy().hosts(master.latest()).into_iter();
-        hosts.find(|&node| node != self.config.node && !self.peers.is_up(node)).map_or(
-            Ok(()),
-            |node| {
-                let message = format!(
-                    "the number of replicas changes only while all nodes are up, and {node} is not"
-                );
-                let remedy = "start it, or drain it".to_owned();
-                Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) })
-            },
-        )
+        let down = hosts.find(|&node| node != self.config.node && !self.peers.is_up(node));
+        let Some(node) = down else { return Ok(()) };
+        let message = format!(
+            "the number of replicas changes only while all nodes are up, and {node} is not"
+        );
+        let remedy = "start it, or drain it";
+        Err(refusal(GroupError::Refused, message).with_remedy(remedy))
     }
 
     /// Checks that group 0 has applied its whole log. An unapplied command might give slots or
@@ -125,8 +119,7 @@ impl PlacementChecks<'_> {
         if replica.applied_index() == replica.raft.last_index() {
             return Ok(());
         }
-        let message = "what was asked of the shard master before is not done yet".to_owned();
-        Err(refusal(GroupError::NotReady, message))
+        Err(busy_refusal())
     }
 
     /// Checks that a new group will have a majority up, whichever nodes it is placed on. Each of
@@ -163,10 +156,7 @@ impl PlacementChecks<'_> {
             Some(info) if map.draining.contains(&node) => {
                 let message = format!("{node} still belongs to {}, or may do so", info.id);
                 let remedy = "wait until others hold it: `sunstar ctl decommission` does";
-                Err(GroupRefusal {
-                    remedy: remedy.to_owned(),
-                    ..refusal(GroupError::UnderWay, message)
-                })
+                Err(refusal(GroupError::UnderWay, message).with_remedy(remedy))
             }
             _ => Ok(()),
         }
@@ -195,7 +185,7 @@ impl PlacementChecks<'_> {
             info.id
         );
         let remedy = "wait until it catches up, or finish the upgrade to version 2 of the cluster";
-        Err(GroupRefusal { remedy: remedy.to_owned(), ..refusal(GroupError::UnderWay, message) })
+        Err(refusal(GroupError::UnderWay, message).with_remedy(remedy))
     }
 
     /// Checks that a leaving group has moved out all its slots, and that no other group must query it about a frozen slot.
@@ -212,10 +202,7 @@ impl PlacementChecks<'_> {
             };
             let remedy =
                 "wait until its slots are elsewhere: `sunstar ctl groups --watch` shows it";
-            return Err(GroupRefusal {
-                remedy: remedy.to_owned(),
-                ..refusal(GroupError::UnderWay, message)
-            });
+            return Err(refusal(GroupError::UnderWay, message).with_remedy(remedy));
         }
         Ok(())
     }
@@ -234,15 +221,19 @@ pub(super) fn may_be_member(
     holds || info.id.lane() == 0 && !follows
 }
 
+pub(super) fn busy_refusal() -> GroupRefusal {
+    refusal(GroupError::NotReady, "what was asked of the shard master before is not done yet")
+}
+
 /// Adapts a command to a cluster before version 5, or refuses it. A new node's zone is left out:
 /// the node reports it once the upgrade is finished.
 fn adapt_to_old_version(command: Command) -> Result<Command, GroupRefusal> {
     match command {
         Command::AddNodeIn(node, _) => Ok(Command::AddNode(node)),
         command if command.needs_version_5() => {
-            let message = "this needs version 5 of the cluster".to_owned();
-            let remedy = "finish the upgrade of all nodes".to_owned();
-            Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) })
+            let message = "this needs version 5 of the cluster";
+            let remedy = "finish the upgrade of all nodes";
+            Err(refusal(GroupError::Refused, message).with_remedy(remedy))
         }
         command => Ok(command),
     }

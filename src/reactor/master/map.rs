@@ -73,8 +73,8 @@ impl Placement {
         let is_overdue = self.maps.writing_since + MAP_WRITE_TIMEOUT <= now;
         let is_news =
             |write: &&MapWrite| is_overdue && write.epoch > host.core.migration_map().epoch;
-        let Some(MapWrite { bytes, .. }) = self.maps.unpersisted.as_ref().filter(is_news).cloned()
-        else {
+        let overdue = self.maps.unpersisted.as_ref().filter(is_news).cloned();
+        let Some(MapWrite { bytes, .. }) = overdue else {
             return;
         };
         host.core.broadcast_to_cores(|| CoreMessage::MapOverdue { bytes: bytes.clone() });

@@ -63,11 +63,9 @@ pub(crate) struct Placement {
 impl Placement {
     pub(crate) fn deadline(&self) -> Option<Time> {
         let MasterLeader { resend_at, reconcile_at, idle_check_at, supervisor, .. } = &self.leader;
-        let due =
-            [*resend_at, *reconcile_at, *idle_check_at, supervisor.review_due_at(), self.admit_at]
-                .into_iter()
-                .flatten()
-                .min();
+        let deadlines =
+            [*resend_at, *reconcile_at, *idle_check_at, supervisor.review_due_at(), self.admit_at];
+        let due = deadlines.into_iter().flatten().min();
         if self.pending_upgrades.is_empty() { due } else { Some(Time(0)) }
     }
 

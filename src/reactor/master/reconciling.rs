@@ -24,7 +24,7 @@
 //! No group is given up for being silent: it may hold the newest copy of any slot. Only the operator can abandon one.
 
 use sunstar_base::backoff::Backoff;
-use sunstar_base::{AlignedBuf, GroupId, Index, NodeId, Time, WallTime};
+use sunstar_base::{GroupId, Index, NodeId, Time, WallTime};
 use sunstar_placement::{LostSlots, META, Master, Reconciliation, ShardMap};
 use sunstar_wire::movement::{InventoryReport, Message, Order};
 
@@ -55,10 +55,8 @@ impl Placement {
         answer: &InventoryReport,
     ) {
         let group = answer.group;
-        if self
-            .reconciling_master(host, i)
-            .is_none_or(|it| newest_map(&host.core, it).group(group).is_none())
-        {
+        let master = self.reconciling_master(host, i);
+        if master.is_none_or(|it| newest_map(&host.core, it).group(group).is_none()) {
             return;
         }
         let is_counted = |reconciler: &Reconciler| {
@@ -112,11 +110,8 @@ impl Placement {
         let is_over = |it: &Reconciler| matches!(it.stage, Stage::Decided(_));
         let is_idle =
             leader.reconcile_at.is_none() && leader.reconciler.as_ref().is_none_or(is_over);
-        if is_idle
-            && self
-                .reconciling_master(host, i)
-                .is_some_and(|master| needs_reconciliation(host, i, master))
-        {
+        let is_needed = |master| needs_reconciliation(host, i, master);
+        if is_idle && self.reconciling_master(host, i).is_some_and(is_needed) {
             self.begin_reconciliation(host, now, i);
         }
     }
@@ -202,7 +197,8 @@ impl Placement {
             let round =
                 if matches!(reconciler.stage, Stage::Collect) { reconciler.round } else { 0 };
             for &group in &groups {
-                send_to_group(host, movement, now, group, Route::All, &Message::Census { round });
+                let census = Message::Census { round };
+                movement.send_message(host, now, META, group, Route::All, &census);
             }
             if let Some(lost_groups) = early.filter(|_| !host.replicas[i].has_control_in_flight()) {
                 host.queue_control_entry(i, &Order::Recovered { lost_groups });
@@ -238,7 +234,7 @@ impl Placement {
 
     fn send_slots(&self, host: &mut Host, movement: &mut Movement, now: Time, group: GroupId) {
         if let Some(award) = self.leader.reconciler.as_ref().and_then(|it| it.slots_of(group)) {
-            send_to_group(host, movement, now, group, Route::LastKnown, &Message::Award(award));
+            movement.send_message(host, now, META, group, Route::LastKnown, &Message::Award(award));
         }
     }
 }
@@ -289,19 +285,6 @@ fn propose_outcome(
         reconciler.stage =
             Stage::Proposed(index, Outcome { epoch, reconciliation, torn_transactions });
     }
-}
-
-fn send_to_group(
-    host: &mut Host,
-    movement: &mut Movement,
-    now: Time,
-    group: GroupId,
-    by: Route,
-    message: &Message<'_>,
-) {
-    let mut frame = Vec::new();
-    message.encode(&mut frame);
-    movement.send_to_leader(host, now, META, group, by, AlignedBuf::copy_of(&frame));
 }
 
 fn log_missing_groups(groups: &[GroupId]) {

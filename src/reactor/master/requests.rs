@@ -1,6 +1,6 @@
 //! What the leader of group 0 does: it proposes requests, answers them, and announces each new map.
 
-use sunstar_base::{AlignedBuf, Term, Time};
+use sunstar_base::{Term, Time};
 use sunstar_placement::{Command, META};
 use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
@@ -28,7 +28,7 @@ impl Placement {
         administration: &mut Administration,
         users: &mut Users,
         now: Time,
-        asker: Caller,
+        caller: Caller,
         request: MasterRequest,
     ) {
         let leader = host.index_of(META).filter(|&i| host.replicas[i].may_decide());
@@ -38,10 +38,10 @@ impl Placement {
         let question =
             |ticket| LeaderRequest { ticket, group: META, kind: Kind::Placement, is_read_only };
         self.sends_reports |=
-            matches!((asker, &request), (Caller::Local(_), MasterRequest::State { .. }));
-        let begun = match (leader, asker, request) {
+            matches!((caller, &request), (Caller::Local(_), MasterRequest::State { .. }));
+        let begun = match (leader, caller, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
-                self.submit_request(host, now, i, Request { caller: asker, operation }, author)
+                self.submit_request(host, now, i, Request { caller, operation }, author)
             }
             (None, Caller::Local(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
                 administration.ask_leader(host, question(ticket), &operation)
@@ -49,28 +49,25 @@ impl Placement {
             (_, Caller::Local(_), _) if is_older => {
                 let message = "this needs version 3 of the cluster: run the newest program on every node, without \
                     --cluster-version-max";
-                Err(refusal(GroupError::NotReady, message.to_owned()))
+                Err(refusal(GroupError::NotReady, message))
             }
             (Some(i), _, MasterRequest::SetUsers(table)) => {
-                users.propose(host, now, i, asker, &table)
+                users.propose(host, now, i, caller, &table)
             }
             (Some(_), _, MasterRequest::Attribute { group, author, is_withdrawn }) => {
                 self.leader.record_author(now, group, author, is_withdrawn);
-                return administration.answer_placement(
-                    &mut host.core,
-                    asker,
-                    Ok(PlacementView::default()),
-                );
+                let view = PlacementView::default();
+                return administration.answer_placement(&mut host.core, caller, Ok(view));
             }
             (Some(i), _, MasterRequest::Report { node, load }) => {
                 let forecast = self.handle_load_report(host, now, i, node, load).map(Box::new);
                 let view = PlacementView { forecast, ..PlacementView::default() };
-                return administration.answer_placement(&mut host.core, asker, Ok(view));
+                return administration.answer_placement(&mut host.core, caller, Ok(view));
             }
             (Some(i), _, MasterRequest::State { node, state }) => {
                 let outlook = self.handle_state_report(host, now, i, node, *state).map(Box::new);
                 let view = PlacementView { outlook, ..PlacementView::default() };
-                return administration.answer_placement(&mut host.core, asker, Ok(view));
+                return administration.answer_placement(&mut host.core, caller, Ok(view));
             }
             (None, Caller::Local(ticket), request) => {
                 administration.ask_leader(host, question(ticket), &request)
@@ -81,7 +78,7 @@ impl Placement {
             }
         };
         if let Err(refusal) = begun {
-            administration.answer_placement(&mut host.core, asker, Err(refusal));
+            administration.answer_placement(&mut host.core, caller, Err(refusal));
         }
     }
 
@@ -106,19 +103,15 @@ impl Placement {
                 let Some((gained_slots, lost_slots)) = slot_changes(master, group, epoch) else {
                     return;
                 };
-                let mut frame = Vec::new();
-                Message::Transition { epoch, gained_slots, lost_slots }.encode(&mut frame);
+                let transition = Message::Transition { epoch, gained_slots, lost_slots };
                 let by = origin.map_or(Route::LastKnown, |origin| Route::Via(origin.node));
-                movement.send_to_leader(host, now, META, group, by, AlignedBuf::copy_of(&frame));
+                movement.send_message(host, now, META, group, by, &transition);
             }
-            Message::Progress {
-                group,
-                epoch,
-                members_epoch,
-                incoming: arriving,
-                outgoing: leaving,
-            } if self.leader.term.is_some() => {
-                let progress = GroupProgress { epoch, members_epoch, arriving, leaving };
+            Message::Progress { group, epoch, members_epoch, incoming, outgoing }
+                if self.leader.term.is_some() =>
+            {
+                let progress =
+                    GroupProgress { epoch, members_epoch, arriving: incoming, leaving: outgoing };
                 let known = self.leader.progress.entry(group).or_insert(progress);
                 // Progress reports may arrive out of order, so an older one must not replace a newer one.
                 if progress.is_later_than(known) {
@@ -224,18 +217,15 @@ impl Placement {
             let PendingProposal { term, index, waiter: Request { caller, operation } } = awaited;
             let wall = host.replicas[i].log_time(&host.core, now);
             let found = decisions.iter().find(|it| (it.term, it.index) == (term, index));
-            let answer = match (
-                found.map(|decisions| &decisions.result),
-                &host.replicas[i].shard_master.master,
-            ) {
+            let master = &host.replicas[i].shard_master.master;
+            let answer = match (found.map(|it| &it.result), master) {
                 (Some(Ok(_)), Some(master)) => {
-                    self.leader.placement_answer(master, &operation, || {
-                        self.leader.supervisor_view(host, now, wall, i)
-                    })
+                    let outlook = || self.leader.supervisor_view(host, now, wall, i);
+                    self.leader.placement_answer(master, &operation, outlook)
                 }
                 (Some(Err(refused)), _) => Err(refused_by_master(refused)),
                 _ => {
-                    let message = "another node took over; nothing was done here".to_owned();
+                    let message = "another node took over; nothing was done here";
                     Err(refusal(GroupError::NoLeader, message))
                 }
             };

@@ -61,7 +61,7 @@ impl Placement {
             return;
         }
         let mut up = incarnations(master.latest(), &core.config, &core.peers);
-        up.retain(|it| is_up(core, it.0));
+        up.retain(|it| core.is_reachable(it.0));
         let commands = master.successors(&groups, &up);
         if !commands.is_empty() {
             tracing::info!(?groups, "new groups replace idle ones that have no majority");
@@ -126,9 +126,8 @@ impl MasterLeader {
         let holds_up_drain = |group: GroupId| {
             let mut lanes = map.lanes_of(group).filter_map(|lane| map.group(lane));
             lanes.any(|info| {
-                map.draining
-                    .iter()
-                    .any(|&it| may_be_member(&core.directory, &self.progress, info, it))
+                let is_member = |&it| may_be_member(&core.directory, &self.progress, info, it);
+                map.draining.iter().any(is_member)
             })
         };
         // Do not wait for the group to recover if it blocks the admission of a new disk, or if no node is down.
@@ -171,7 +170,7 @@ impl MasterLeader {
 /// Whether a group or one of its lanes lacks a reachable majority of its current or planned voters.
 fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
     let lacks = |voters: &[NodeId]| {
-        let up = voters.iter().filter(|&&node| is_up(core, node)).count();
+        let up = voters.iter().filter(|&&node| core.is_reachable(node)).count();
         !voters.is_empty() && 2 * up <= voters.len()
     };
     let known = map.lanes_of(info.id).filter_map(|lane| core.directory.find(lane));
@@ -185,9 +184,5 @@ fn has_changed_members(info: &GroupInfo) -> bool {
 }
 
 fn down_nodes(core: &Core, map: &ShardMap) -> impl Iterator<Item = NodeId> {
-    map.nodes.iter().map(|node| node.id).filter(|&node| !is_up(core, node))
-}
-
-fn is_up(core: &Core, node: NodeId) -> bool {
-    node == core.config.node || core.peers.is_up(node)
+    map.nodes.iter().map(|node| node.id).filter(|&node| !core.is_reachable(node))
 }

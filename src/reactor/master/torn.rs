@@ -118,11 +118,8 @@ impl fmt::Display for TornTransaction {
             )?;
         }
         for (run, writes) in self.prepares.iter().filter(|(_, writes)| !writes.is_empty()) {
-            write!(
-                f,
-                "; held in {}: {writes}",
-                slots_text([(run.start().number(), run.end().number())])
-            )?;
+            let slots = slots_text([(run.start().number(), run.end().number())]);
+            write!(f, "; held in {slots}: {writes}")?;
         }
         if !self.transaction.is_wide() {
             write!(f, "; it began at Unix time {} ms", self.transaction.since / 1_000)?;
@@ -139,10 +136,7 @@ fn lost_slots(losses: &LostSlots) -> SlotSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn slot(number: u16) -> Slot {
-        Slot::new(number).expect("a slot")
-    }
+    use crate::state::fixtures::slot;
 
     fn prepare_trace(number: u16) -> Trace {
         Trace::Hold { first: slot(number), last: slot(number), writes: String::new() }

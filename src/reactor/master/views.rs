@@ -5,7 +5,7 @@ use sunstar_placement::{FIRST_EPOCH, GroupInfo, Master, PlanStatus, ShardMap, Sl
 use sunstar_wire::map::SlotRun;
 
 use super::leader::MasterLeader;
-use crate::messages::admin::{GroupError, GroupRefusal, refusal};
+use crate::messages::admin::{GroupError, refusal};
 use crate::messages::master::{
     EpochView, GroupPlacement, NodePlacement, PlacementAnswer, PlacementOperation, PlacementView,
 };
@@ -28,8 +28,8 @@ impl MasterLeader {
             let newest = master.latest().epoch;
             let message =
                 format!("epoch {asked} never was, or is too long ago; the newest is {newest}");
-            let remedy = "`sunstar ctl epochs` lists them".to_owned();
-            return Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) });
+            let remedy = "`sunstar ctl epochs` lists them";
+            return Err(refusal(GroupError::Refused, message).with_remedy(remedy));
         };
         let history = match operation {
             PlacementOperation::History { last } => {

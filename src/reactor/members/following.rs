@@ -184,9 +184,7 @@ impl MembersView<'_> {
                 && raft.is_member_in_doubt(node)
                 && raft.match_index(node) >= Some(needed)
         };
-        let stays = |&node: &NodeId| {
-            wanted.contains(&node) || node == core.config.node || core.peers.is_up(node)
-        };
+        let stays = |&node: &NodeId| wanted.contains(&node) || core.is_reachable(node);
         let remaining: Vec<NodeId> = present.voters.iter().copied().filter(stays).collect();
         let is_majority = 2 * remaining.len() > present.voters.len();
         (remaining != present.voters && is_majority && present.learners.iter().any(waits))
@@ -252,13 +250,13 @@ impl MembershipChecks {
             self.schedule_comparison(now + MEMBER_CHECK_INTERVAL);
             match members_view(host, i).next_step(info) {
                 Some(MembershipStep::AdmitIncarnation(node, incarnation)) => {
-                    admit_incarnation(host, now, i, node, incarnation)
+                    admit_incarnation(host, now, i, node, incarnation);
                 }
                 Some(MembershipStep::ChangeMembers { voters, learners }) => {
                     propose_members(host, now, i, &voters, &learners);
                 }
                 Some(MembershipStep::MarkConverged { epoch }) => {
-                    host.queue_control_entry(i, &Order::MembersSettled { epoch })
+                    host.queue_control_entry(i, &Order::MembersSettled { epoch });
                 }
                 Some(MembershipStep::UpdateMap(command)) => {
                     movement.report_manual_change(host, now, info.id, &command);

@@ -91,10 +91,10 @@ fn check_reachable(core: &Core, node: NodeId, may_be_draining: bool) -> Result<(
     }
     if !may_be_draining && core.map.draining.contains(&node) {
         let message = format!("{node} is to hold nothing");
-        let remedy = "`sunstar ctl undrain` lets it hold and lead groups again".to_owned();
-        return Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) });
+        let remedy = "`sunstar ctl undrain` lets it hold and lead groups again";
+        return Err(refusal(GroupError::Refused, message).with_remedy(remedy));
     }
-    if node != core.config.node && !core.peers.is_up(node) {
+    if !core.is_reachable(node) {
         return Err(refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
     }
     Ok(())
@@ -107,12 +107,8 @@ pub(crate) fn describe_members(host: &Host, i: usize) -> GroupMembers {
     let progress = |node| {
         let match_index =
             if node == own { last_index } else { raft.match_index(node).unwrap_or_default() };
-        MemberProgress {
-            node,
-            up: node == own || host.core.peers.is_up(node),
-            match_index,
-            lag: last_index.0.saturating_sub(match_index.0),
-        }
+        let lag = last_index.0.saturating_sub(match_index.0);
+        MemberProgress { node, up: host.core.is_reachable(node), match_index, lag }
     };
     GroupMembers {
         group: replica.group,
@@ -196,14 +192,14 @@ fn check_manual_change(
     if group != base {
         let message = format!("{group} is a lane of {base}, and is where {base} is");
         let remedy = format!("change the members of {base}");
-        return Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) });
+        return Err(refusal(GroupError::Refused, message).with_remedy(remedy));
     }
     if group != META || present.voters == target.voters {
         return Ok(());
     }
     let message = format!("{META} keeps the shard map, which itself says who holds {META}");
-    let remedy = "to have it leave a node: `sunstar ctl drain`".to_owned();
-    Err(GroupRefusal { remedy, ..refusal(GroupError::Refused, message) })
+    let remedy = "to have it leave a node: `sunstar ctl drain`";
+    Err(refusal(GroupError::Refused, message).with_remedy(remedy))
 }
 
 fn insert_sorted(list: &mut Vec<NodeId>, node: NodeId) {

@@ -185,7 +185,7 @@ fn retire(host: &mut Host, now: Time, i: usize) {
         recovery::placeholder_replica(now, &host.core.config, group, hard_state, doubt, salt);
     vacant.follow_map(&host.core.map);
     let replaced = std::mem::replace(replica, vacant);
-    // Keep these fields, because `host.touched` and the timer table still list this position.
+    // Keep these fields, because `host.touched_replicas` and the timer table still list this position.
     (replica.needs_processing, replica.timer) = (replaced.needs_processing, replaced.timer);
     replica.last_usage = replaced.last_usage;
     replica.membership.presence = Presence::Deleting;

@@ -106,7 +106,7 @@ fn check_majority_without(
     }
     let message = format!("the voters that are up have no majority without {node}");
     let remedy = format!("start the other voters, or start {node} on its old data directory");
-    Err(GroupRefusal { remedy, ..refusal(GroupError::NodeDown, message) })
+    Err(refusal(GroupError::NodeDown, message).with_remedy(remedy))
 }
 
 /// Records each new member's current incarnation in `target`, so that only that incarnation is admitted.

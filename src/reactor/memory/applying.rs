@@ -76,10 +76,7 @@ impl Replica {
 
     /// By how many bytes the entries of a stalled replica may grow its state.
     pub(super) fn stalled_growth_bytes(&self) -> Option<u64> {
-        self.memory
-            .apply_gate
-            .stall
-            .map(|stall| stall.bytes_max.saturating_sub(self.machine.bytes()))
+        Some(self.memory.apply_gate.stall?.bytes_max.saturating_sub(self.machine.bytes()))
     }
 
     /// The bytes of the committed entries in memory that are not applied.

@@ -89,13 +89,10 @@ impl Replica {
 
     /// Whether commands must wait for memory reservations or eviction before they are forwarded to a lane.
     pub(crate) fn delays_lane_commands(&self) -> bool {
+        let is_holding = |it: &Reserver| it.holds_commands && it.is_waiting;
         self.is_multi_lane()
             && (self.memory.eviction.holds_commands
-                || self
-                    .memory
-                    .reserver
-                    .as_deref()
-                    .is_some_and(|it| it.holds_commands && it.is_waiting))
+                || self.memory.reserver.as_deref().is_some_and(is_holding))
     }
 
     fn reserve_for_commands(&mut self, core: &mut Core, now: Time, growth: u64) -> bool {
@@ -184,8 +181,7 @@ impl Replica {
     }
 
     fn request_memory(&mut self, core: &mut Core, now: Time, extra: RequestSize) {
-        let (size, own, usual) =
-            (self.machine.bytes(), core.config.node, self.memory_headroom(core));
+        let (size, usual) = (self.machine.bytes(), self.memory_headroom(core));
         let fence = (!self.is_multi_lane()).then(|| self.raft.last_index());
         let asking = self.reserver_mut();
         asking.expire_needed_size(now, size);
@@ -206,7 +202,7 @@ impl Replica {
         asking.release_threshold = size.saturating_sub(usual);
         (asking.opened_at, asking.asked_at, asking.is_waiting) = (now, now, true);
         asking.is_for_command = for_command.is_some();
-        asking.offers.begin(now, desired.max(needed), |node| node == own || core.peers.is_up(node));
+        asking.offers.begin(now, desired.max(needed), |node| core.is_reachable(node));
         if asking.offered_size > desired.max(needed) {
             asking.refusal = None;
         }
@@ -403,9 +399,7 @@ impl Replica {
 
     /// Returns whether more memory has become available for incoming slots since the last call.
     pub(crate) fn take_capacity_grew_flag(&mut self) -> bool {
-        self.memory
-            .reserver
-            .as_deref_mut()
-            .is_some_and(|it| std::mem::take(&mut it.slot_capacity_grew))
+        let reserver = self.memory.reserver.as_deref_mut();
+        reserver.is_some_and(|it| std::mem::take(&mut it.slot_capacity_grew))
     }
 }

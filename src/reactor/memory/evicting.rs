@@ -77,11 +77,8 @@ fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
 /// that no key is named twice.
 fn propose_victims(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let (replica, core) = (&mut host.replicas[i], &host.core);
-    let GroupEviction { quota: Some(quota), last_proposal, lagging_data_min, .. } =
-        replica.memory.eviction
-    else {
-        return;
-    };
+    let GroupEviction { quota, last_proposal, lagging_data_min, .. } = replica.memory.eviction;
+    let Some(quota) = quota else { return };
     let may_write = core.persistence.can_write() && !is_paused && !replica.awaits_leader();
     let may_choose = replica.may_decide() && may_write;
     if may_choose && (replica.has_victims_in_flight() || replica.machine.is_suspended()) {

@@ -38,7 +38,7 @@ impl Replica {
         let renews_locks = self.machine.rules().renews_pipeline_locks();
         let asking = self.reserver_mut();
         asking.maxmemory_hit.take_if(|it| now.since(it.at) >= RETRY_RESERVATION_TTL);
-        // `needed` may be unset while a refusal is still valid, because it is cleared when a member reclaims memory.
+        // `oom_size` may be unset while a refusal is still valid, because it is cleared when a member reclaims memory.
         let growth = asking.oom_size.map_or(0, |(least, _)| least.saturating_sub(size));
         let lacks_room = asking.refusal.is_some()
             && asking.offers.memory_limits().all(|(_, memory)| is_small_growth(growth, memory));
@@ -65,10 +65,10 @@ impl Replica {
             None => return,
         };
         let Some(asking) = self.memory.reserver.as_deref_mut() else { return };
-        let is_modest = is_small_growth(excess.saturating_add(limit.saturating_sub(held)), limit);
+        let is_small_command =
+            is_small_growth(excess.saturating_add(limit.saturating_sub(held)), limit);
         let awaits_slot_moves = asking.maxmemory_hit.is_some_and(|it| it.awaits_slot_moves);
-        asking.maxmemory_hit =
-            Some(MaxmemoryHit { at: now, is_small_command: is_modest, awaits_slot_moves });
+        asking.maxmemory_hit = Some(MaxmemoryHit { at: now, is_small_command, awaits_slot_moves });
         asking.update_fast_path();
     }
 
@@ -114,17 +114,13 @@ impl Replica {
 
     /// Like [`Self::slot_capacity`], plus the extra memory lent by members that also host the source groups.
     pub(crate) fn slot_capacity_with_loans(&self, map: &ShardMap) -> u64 {
-        let asking = self
-            .memory
-            .reserver
-            .as_deref()
-            .filter(|it| it.is_partial && it.term == self.raft.term());
+        let reserver = self.memory.reserver.as_deref();
+        let asking = reserver.filter(|it| it.is_partial && it.term == self.raft.term());
         let Some(asking) = asking else { return self.slot_capacity() };
-        self.slot_capacity_within(asking.offers.smallest_with_loans(
-            asking.offered_size,
-            &self.lending_members(map),
-            MEMORY_LOAN_DIVISOR,
-        ))
+        let (offers, lenders) = (&asking.offers, self.lending_members(map));
+        let offered =
+            offers.smallest_with_loans(asking.offered_size, &lenders, MEMORY_LOAN_DIVISOR);
+        self.slot_capacity_within(offered)
     }
 
     /// Returns the members that also host every source group of the incoming slots. Empty unless each move frees memory

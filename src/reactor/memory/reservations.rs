@@ -39,10 +39,8 @@ impl Replica {
                 self.memory.expects_size_limits = true;
                 if !self.lanes.is_stateless() && entry.index > self.last_applied_in_log().0 {
                     let until = Expiry::Applied(entry.term, entry.index);
-                    self.memory
-                        .reservations
-                        .expiring
-                        .push(ExpiringReservation { bytes: allowance.bytes_max, until });
+                    let reservation = ExpiringReservation { bytes: allowance.bytes_max, until };
+                    self.memory.reservations.expiring.push(reservation);
                 }
                 break;
             }
@@ -63,24 +61,12 @@ impl Replica {
         term: Term,
         ask: Reserve,
     ) {
-        let Reservations { by_node: reservations, expiring, .. } = &mut self.memory.reservations;
-        let at = reservations
-            .iter()
-            .position(|reservation| reservation.node == node)
-            .unwrap_or_else(|| {
-                let (ask, last_answer, round, reclaim_wait) = Default::default();
-                reservations.push(Reservation {
-                    node,
-                    term,
-                    request: ask,
-                    bytes: 0,
-                    last_answer,
-                    round,
-                    reclaim_wait,
-                });
-                reservations.len() - 1
-            });
-        let reservation = &mut reservations[at];
+        let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
+        let at = by_node.iter().position(|it| it.node == node).unwrap_or_else(|| {
+            by_node.push(Reservation { node, term, ..Reservation::default() });
+            by_node.len() - 1
+        });
+        let reservation = &mut by_node[at];
         if (term, ask.number) < (reservation.term, reservation.request.number) {
             return;
         }
@@ -208,8 +194,8 @@ impl Replica {
     /// Ends the reservations that no entry can use any more.
     pub(super) fn expire_reservations(&mut self, core: &mut Core, now: Time) {
         let (applied, term) = self.last_applied_in_log();
-        let Reservations { by_node: reservations, expiring, .. } = &mut self.memory.reservations;
-        reservations.retain(|reservation| !reservation.has_expired(term));
+        let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
+        by_node.retain(|reservation| !reservation.has_expired(term));
         let mut next = None;
         expiring.retain(|expiring| match expiring.until {
             Expiry::Applied(its, index) => applied < index && term <= its,
@@ -229,12 +215,10 @@ impl Replica {
     pub(super) fn reclaim_reservations(&mut self, core: &mut Core, now: Time) {
         let (own, state) = (core.config.node, self.machine.bytes());
         let configuration = self.raft.configuration();
-        let Reservations { by_node: reservations, expiring, .. } = &mut self.memory.reservations;
+        let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
         let is_there =
             |node| node == own || core.peers.is_up(node) && configuration.is_member(node);
-        for gone in
-            reservations.extract_if(.., |it| it.request.fence.is_none() && !is_there(it.node))
-        {
+        for gone in by_node.extract_if(.., |it| it.request.fence.is_none() && !is_there(it.node)) {
             let until = Expiry::Time(now + core.config.heartbeat_interval);
             expiring.push(ExpiringReservation { bytes: gone.bytes, until });
         }
@@ -242,7 +226,7 @@ impl Replica {
         let memory = &core.memory;
         let is_first = memory.waiting_groups.first() == Some(&self.group)
             && !memory.share.has_lower_priority();
-        let idle = reservations.iter().filter(|it| it.bytes > state && !(is_first && it.is_open()));
+        let idle = by_node.iter().filter(|it| it.bytes > state && !(is_first && it.is_open()));
         for node in idle.map(|reservation| reservation.node).collect::<Vec<_>>() {
             self.send_memory_message(core, now, node, MemoryMessage::Reclaim);
         }

@@ -19,21 +19,17 @@ const IN_USE_REPORT_TTL: Micros = Micros::from_millis(200);
 
 impl Core {
     fn memory_usage(&self) -> UsageBytes {
-        let (held, replica_count) = (&self.usage, self.memory.replica_count);
+        let held = &self.usage;
         let reserved = if is_planted(PlantedBug::RoomPromisedTwice) { 0 } else { held.reserved };
-        let (state_bytes, incoming_snapshots, cow_images) =
-            (held.state, held.incoming, self.memory.image_bytes);
-        let (data_bytes, evictable, pending_removal) =
-            (held.data, held.evictable, held.pending_removal);
         UsageBytes {
-            state_bytes,
-            data_bytes,
-            evictable,
-            pending_removal,
-            total: state_bytes + reserved,
-            incoming_snapshots,
-            cow_images,
-            replica_count,
+            state_bytes: held.state,
+            data_bytes: held.data,
+            evictable: held.evictable,
+            pending_removal: held.pending_removal,
+            total: held.state + reserved,
+            incoming_snapshots: held.incoming,
+            cow_images: self.memory.image_bytes,
+            replica_count: self.memory.replica_count,
         }
     }
 

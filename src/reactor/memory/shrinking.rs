@@ -49,7 +49,7 @@ pub(crate) fn snapshot_shrunk_state(host: &mut Host, effects: &mut Effects) {
             continue;
         }
         replica.memory.peak_bytes = replica.last_usage.state;
-        if replica.durable.snapshot_index() < replica.applied_in_lane(group) {
+        if replica.durable.snapshot_index < replica.applied_in_lane(group) {
             return host.core.start_compaction(replica, effects);
         }
     }

@@ -44,15 +44,14 @@ pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
             replica.poll_leader_for_eviction(core, now, number);
         }
     }
-    let is_over = |survey: &mut EvictionPoll| survey.pending.is_empty() || survey.deadline <= now;
+    let is_over = |poll: &mut EvictionPoll| poll.pending.is_empty() || poll.deadline <= now;
     if let Some(EvictionPoll { pending, mut reports, .. }) =
         core.memory.pressure.poll.take_if(is_over)
     {
         let silent = replicas.iter().filter(|it| pending.contains(&it.group));
         reports.extend(silent.map(Replica::unconfirmed_report));
         core.send_to(now, BALANCER_CORE, Body::EvictionReports(reports));
-    } else if let Some(deadline) = core.memory.pressure.poll.as_ref().map(|survey| survey.deadline)
-    {
+    } else if let Some(deadline) = core.memory.pressure.poll.as_ref().map(|poll| poll.deadline) {
         core.memory.pressure.schedule_eviction_check(deadline);
     }
     for quota in std::mem::take(&mut host.core.memory.pressure.quotas) {
@@ -76,9 +75,8 @@ impl Core {
 
     fn maybe_start_eviction_poll(&mut self, now: Time) {
         if self.next_eviction_poll_at().is_some_and(|at| at <= now) {
-            let node_survey = &mut self.memory.pressure.node_eviction_poll;
-            (node_survey.current_shortfall, node_survey.pending_cores) =
-                (node_survey.shortfall.take(), self.config.smp);
+            let poll = &mut self.memory.pressure.node_eviction_poll;
+            (poll.current_shortfall, poll.pending_cores) = (poll.shortfall.take(), self.config.smp);
             for core in 0..self.config.smp {
                 self.send_to(now, CoreId(core), Body::EvictionPoll);
             }
@@ -94,15 +92,15 @@ impl Core {
     /// On core 0: takes the reports of one core's groups, and decides the quotas once all cores
     /// have reported.
     pub(super) fn on_reports(&mut self, now: Time, from: CoreId, reports: Vec<Report>) {
-        let node_survey = &mut self.memory.pressure.node_eviction_poll;
-        node_survey.reports.push((from, reports));
-        node_survey.pending_cores -= 1;
-        if node_survey.pending_cores > 0 {
+        let poll = &mut self.memory.pressure.node_eviction_poll;
+        poll.reports.push((from, reports));
+        poll.pending_cores -= 1;
+        if poll.pending_cores > 0 {
             return;
         }
-        node_survey.next_poll_at = now + POLL_INTERVAL;
+        poll.next_poll_at = now + POLL_INTERVAL;
         let (shortfall, by_core) =
-            (node_survey.current_shortfall.take(), std::mem::take(&mut node_survey.reports));
+            (poll.current_shortfall.take(), std::mem::take(&mut poll.reports));
         let all: Vec<&Report> = by_core.iter().flat_map(|(_, reports)| reports).collect();
         let samples = self.memory.pressure.eviction_config.map_or(1, |rule| rule.samples.into());
         let limits =
@@ -119,13 +117,13 @@ impl Core {
     /// Records a leader's answer to the eviction poll with ID `number`.
     pub(super) fn handle_leader_report(&mut self, now: Time, number: u64, report: Report) {
         let pressure = &mut self.memory.pressure;
-        let Some(survey) = pressure.poll.as_mut().filter(|it| it.number == number) else {
+        let Some(poll) = pressure.poll.as_mut().filter(|it| it.number == number) else {
             return;
         };
-        if let Some(at) = survey.pending.iter().position(|&group| group == report.group) {
-            survey.pending.swap_remove(at);
-            survey.reports.push(report);
-            if survey.pending.is_empty() {
+        if let Some(at) = poll.pending.iter().position(|&group| group == report.group) {
+            poll.pending.swap_remove(at);
+            poll.reports.push(report);
+            if poll.pending.is_empty() {
                 pressure.schedule_eviction_check(now);
             }
         }
@@ -134,7 +132,7 @@ impl Core {
 
 impl Replica {
     fn poll_leader_for_eviction(&mut self, core: &mut Core, now: Time, number: u64) {
-        let is_there = |&node: &NodeId| node == core.config.node || core.peers.is_up(node);
+        let is_there = |&node: &NodeId| core.is_reachable(node);
         let report = match self.raft.leader().filter(is_there).filter(|_| self.is_hosted()) {
             None => Some(self.unconfirmed_report()),
             Some(_) if !core.peers.versions.in_force.rules().surveys_leaders_for_eviction() => {
@@ -146,8 +144,8 @@ impl Replica {
                 None
             }
         };
-        if let Some(survey) = &mut core.memory.pressure.poll {
-            survey.reports.extend(report);
+        if let Some(poll) = &mut core.memory.pressure.poll {
+            poll.reports.extend(report);
         }
     }
 
@@ -171,16 +169,11 @@ impl Replica {
         if !self.may_decide() {
             return;
         }
-        let Report {
-            size: data,
-            unconfirmed: unsure,
-            evictable,
-            in_use: spared,
-            sample: ranks,
-            ..
-        } = self.own_report(core, now);
-        let words = ranks.into_iter().flat_map(<[u64; 2]>::from);
+        let Report { size, unconfirmed, evictable, in_use, sample, .. } =
+            self.own_report(core, now);
+        let words = sample.into_iter().flat_map(<[u64; 2]>::from);
         let ranks = &words.flat_map(u64::to_le_bytes).collect::<Vec<_>>();
+        let (data, unsure, spared) = (size, unconfirmed, in_use);
         let report = MemoryMessage::Report { number, data, unsure, evictable, spared, ranks };
         self.send_memory_message(core, now, node, report);
     }

@@ -60,7 +60,7 @@ pub(crate) fn finish_memory_turn(core: &mut Core, now: Time) {
     core.memory.share.has_new_memory |= has_room;
     core.maybe_rebalance_memory(now);
     core.schedule_eviction_poll();
-    core.memory.share.drain_into(&mut core.core_sends);
+    core.memory.share.drain_into(&mut core.mesh_sends);
 }
 
 fn fire_timers(host: &mut Host, now: Time) {
@@ -166,26 +166,14 @@ impl Replica {
             MemoryMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),
             MemoryMessage::Survey { number } => self.answer_poll(core, now, from, number),
             MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {
-                let (group, ranks) = (self.group, decode_ranks(ranks));
-                core.handle_leader_report(
-                    now,
-                    number,
-                    Report {
-                        group,
-                        size: data,
-                        unconfirmed: unsure,
-                        evictable,
-                        in_use: spared,
-                        sample: ranks,
-                    },
-                );
+                let (group, sample) = (self.group, decode_ranks(ranks));
+                let (size, unconfirmed, in_use) = (data, unsure, spared);
+                let report = Report { group, size, unconfirmed, evictable, in_use, sample };
+                core.handle_leader_report(now, number, report);
             }
             MemoryMessage::Evict { bytes, data, rank_min } => {
-                self.on_quota(
-                    core,
-                    now,
-                    Quota { group: self.group, bytes, size_min: data, rank_min },
-                );
+                let quota = Quota { group: self.group, bytes, size_min: data, rank_min };
+                self.on_quota(core, now, quota);
             }
         }
     }

@@ -22,7 +22,7 @@ pub(super) fn send_to_lane(host: &mut Host, lane: GroupId, body: ToLane) {
         return host.merges.local_messages.push_back((lane, body));
     }
     let body = Box::new(LaneMessage(LaneBody::ToLane(body.into_remote(own, to))));
-    host.core.core_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
+    host.core.mesh_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
 }
 
 pub(super) fn handle_from_lane(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
@@ -38,7 +38,7 @@ pub(super) fn handle_from_lane(host: &mut Host, now: Time, lane: GroupId, body: 
             }
         }
         FromLane::Entries { request, entries } => {
-            receive_entries(host, now, lane, request, entries)
+            receive_entries(host, now, lane, request, entries);
         }
         FromLane::Compacted { request, first_index } => {
             if inlet.entry_request == EntryRequest::Entries(request) {

@@ -73,7 +73,7 @@ fn send_to_state(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes
         return handle_from_lane(host, now, lane, body);
     }
     let body = Box::new(LaneMessage(LaneBody::FromLane(body.into_remote(own, to))));
-    host.core.core_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
+    host.core.mesh_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
 }
 
 pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {

@@ -121,7 +121,7 @@ pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
             && host.replicas[i].prepare_size_limit(&mut host.core, now)
         {
             let time = host.log_time(i, now);
-            while let Some(mut proposal) = host.replicas[i].requests.take_proposal() {
+            while let Some(mut proposal) = host.replicas[i].requests.queue.pop() {
                 host.replicas[i].append_size_limit(&host.core, now, &mut proposal.payload);
                 send_to_lane(host, lane, ToLane::Commands(proposal, time));
             }
@@ -306,11 +306,8 @@ impl Replica {
 
     /// Applies an entry in its place in the merged order.
     fn apply_merged(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiter>) {
-        self.publisher.prepare(
-            &mut self.machine,
-            &core.broker,
-            (merged.lane == self.group).then_some(merged.entry.term),
-        );
+        let own_term = (merged.lane == self.group).then_some(merged.entry.term);
+        self.publisher.prepare(&mut self.machine, &core.broker, own_term);
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
         // Lanes have independent terms, so take the maximum: the state machine requires non-decreasing terms.
         let term = term.max(self.machine.applied().1);

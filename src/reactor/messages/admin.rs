@@ -168,7 +168,7 @@ pub(crate) fn unknown_group(group: GroupId) -> GroupRefusal {
     refusal(GroupError::UnknownGroup, format!("there is no {group}"))
 }
 
-pub(crate) fn refusal(reason: GroupError, message: String) -> GroupRefusal {
+pub(crate) fn refusal(reason: GroupError, message: impl Into<String>) -> GroupRefusal {
     let remedy = match reason {
         GroupError::UnknownGroup => "`sunstar ctl groups` lists the groups",
         GroupError::UnknownNode => "`sunstar ctl nodes` lists the nodes",
@@ -191,5 +191,12 @@ pub(crate) fn refusal(reason: GroupError, message: String) -> GroupRefusal {
         GroupError::Refused => "see what the message says",
         GroupError::NoRoom => "make room on the disk, or ask another node",
     };
-    GroupRefusal { reason, message, remedy: remedy.to_owned() }
+    GroupRefusal { reason, message: message.into(), remedy: remedy.to_owned() }
+}
+
+impl GroupRefusal {
+    /// Replaces the default remedy for the refusal's reason.
+    pub(crate) fn with_remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: remedy.into(), ..self }
+    }
 }

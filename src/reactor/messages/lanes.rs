@@ -112,14 +112,8 @@ impl<P> FromLane<P> {
                 let entries = entries.into_iter().map(|mut entry| {
                     seen(&mut entry.waiters);
                     let LaneEntry { index, term, timestamp, kind, waiters, .. } = entry;
-                    LaneEntry {
-                        index,
-                        term,
-                        timestamp,
-                        kind,
-                        payload: payload(entry.payload),
-                        waiters,
-                    }
+                    let payload = payload(entry.payload);
+                    LaneEntry { index, term, timestamp, kind, payload, waiters }
                 });
                 FromLane::Entries { request, entries: entries.collect() }
             }

@@ -356,7 +356,7 @@ pub(crate) fn to_command(
         | PlacementOperation::Backups { change: None } => return Ok(None),
         // `submit_request` has already unwrapped every change that can be forced.
         PlacementOperation::Force { .. } => {
-            let message = "only a change that moves slots or replicas can be forced".to_owned();
+            let message = "only a change that moves slots or replicas can be forced";
             return Err(refusal(GroupError::Invalid, message));
         }
         &PlacementOperation::Join { groups, lanes } => {
@@ -396,12 +396,8 @@ pub(crate) fn to_command(
             ..PolicyChange::default()
         }),
         PlacementOperation::Pin { groups, pinned } => {
-            let pins = groups
-                .iter()
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .map(|&it| (it, *pinned))
-                .collect();
+            let groups: BTreeSet<_> = groups.iter().collect();
+            let pins = groups.into_iter().map(|&it| (it, *pinned)).collect();
             Command::SetPolicy(PolicyChange { pins, ..PolicyChange::default() })
         }
         PlacementOperation::Backups { change: Some(change) } => {

@@ -1,4 +1,4 @@
-//! The messages about memory between a node's cores: for redistributing it (`state_bytes::memory::bank`) and for eviction
+//! The messages about memory between a node's cores: for redistributing it (`state::memory::bank`) and for eviction
 //! polls (`memory::surveying`).
 
 use sunstar_base::GroupId;
@@ -38,9 +38,9 @@ pub(crate) struct Report {
     pub group: GroupId,
     /// The bytes of the group's data, excluding keys that are already being evicted.
     pub size: u64,
-    /// The part of `data` that another group may also count, or that no leader has confirmed.
+    /// The part of `size` that another group may also count, or that no leader has confirmed.
     pub unconfirmed: u64,
-    /// The part of `data` that the eviction policy may evict.
+    /// The part of `size` that the eviction policy may evict.
     pub evictable: u64,
     /// The part of `evictable` in keys that waiting commands use.
     pub in_use: u64,

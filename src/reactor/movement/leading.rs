@@ -24,7 +24,7 @@ impl Replica {
         self.slots.has_moving_slots()
             || self.slots.epoch() < newest
             // A membership change may complete after the slot moves, and must be reported too.
-            || self.slots.members_epoch() < self.membership.epoch()
+            || self.slots.members_epoch() < self.membership.epoch
             || self.moves.report.repeats_left > 0
             // The repeats of the last progress report may have run out before the progress changed again.
             || self.moves.report.last_sent.is_some_and(|(said, _)| said != progress_of(&self.slots))

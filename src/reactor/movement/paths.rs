@@ -105,11 +105,7 @@ mod tests {
         assert_eq!(paths.last_hop(begin + second, group), None, "silent since");
         paths.record(begin + second, by(1), false);
         paths.record(begin + second, by(2), true);
-        assert_eq!(
-            paths.last_hop(begin + second, group),
-            Some(NodeId(1)),
-            "heard by itself just now"
-        );
+        assert_eq!(paths.last_hop(begin + second, group), Some(NodeId(1)), "a fresh direct path");
         paths.record(begin + second + second, by(4), true);
         assert_eq!(paths.last_hop(begin + second + second, group), Some(NodeId(4)));
     }

@@ -3,6 +3,7 @@
 
 use sunstar_base::{AlignedBuf, GroupId, NodeId, Term, Time};
 use sunstar_placement::ShardMap;
+use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
 
 use super::Movement;
@@ -47,9 +48,8 @@ impl Movement {
         let node = host.core.config.node;
         let leader =
             known_leader(host, group).filter(|leader| ![node, origin.node].contains(leader));
-        let Some(leader) =
-            leader.filter(|_| sent < HOPS_MAX && !is_planted(PlantedBug::NothingPassedOn))
-        else {
+        let may_relay = || sent < HOPS_MAX && !is_planted(PlantedBug::NothingPassedOn);
+        let Some(leader) = leader.filter(|_| may_relay()) else {
             return;
         };
         let to = if host.core.peers.is_up(leader) {
@@ -81,7 +81,7 @@ impl Movement {
                 return self.queue_message(&mut host.core, group, None, &frame);
             }
             let message = CoreMessage::SlotMigration { group, bytes: frame };
-            return host.core.core_sends.push(CoreSend { to: home, message });
+            return host.core.mesh_sends.push(CoreSend { to: home, message });
         }
         let is_up = host.core.peers.is_up(leader);
         let to = match (by, self.paths.last_hop(now, group)) {
@@ -98,6 +98,21 @@ impl Movement {
             }
         };
         send(&mut host.core.peers, &to, group, sender, 1, &frame);
+    }
+
+    /// Encodes `message`, and sends it as `send_to_leader` does.
+    pub(crate) fn send_message(
+        &mut self,
+        host: &mut Host,
+        now: Time,
+        sender: GroupId,
+        group: GroupId,
+        by: Route,
+        message: &Message<'_>,
+    ) {
+        let mut frame = Vec::new();
+        message.encode(&mut frame);
+        self.send_to_leader(host, now, sender, group, by, AlignedBuf::copy_of(&frame));
     }
 
     /// The nodes that are asked to relay a message to a group's leader: its members, most of which

@@ -205,18 +205,14 @@ impl Movement {
         let promised =
             self.reserving_replicas.iter().flat_map(|&i| host.replicas[i].slot_reservations());
         promised.for_each(|bytes| capacity.deduct_log(bytes));
-        let log_time = host.replicas[i].time.estimate_log_time(now);
-        let (map_epoch, cluster_version) =
-            (host.core.migration_map().epoch, host.core.cluster_version());
-        let has_image_pressure = host.core.has_image_pressure();
         MoveResources {
             capacity,
             disk_full,
-            has_image_pressure,
+            has_image_pressure: host.core.has_image_pressure(),
             chunk_bytes: config.slot_chunk_bytes.min(config.entry_bytes_max()),
-            log_time,
-            map_epoch,
-            cluster_version,
+            log_time: host.replicas[i].time.estimate_log_time(now),
+            map_epoch: host.core.migration_map().epoch,
+            cluster_version: host.core.cluster_version(),
         }
     }
 
@@ -279,9 +275,8 @@ impl Movement {
         group: GroupId,
         command: &Command,
     ) {
-        let (command, mut frame) = (encode_command(command), Vec::new());
-        Message::DoneByHand { command: &command }.encode(&mut frame);
-        self.send_to_leader(host, now, group, META, Route::LastKnown, AlignedBuf::copy_of(&frame));
+        let message = Message::DoneByHand { command: &encode_command(command) };
+        self.send_message(host, now, group, META, Route::LastKnown, &message);
     }
 }
 

@@ -132,12 +132,8 @@ impl Broker {
         match (packet, from) {
             (Packet::Batch(id, batch), Endpoint::Peer(peer)) => {
                 if self.admit_if_new(peer, id) {
-                    self.fan_out(
-                        now,
-                        Some(Caller::Broker(from, id)),
-                        self.local_sinks(&batch),
-                        batch,
-                    );
+                    let sinks = self.local_sinks(&batch);
+                    self.fan_out(now, Some(Caller::Broker(from, id)), sinks, batch);
                 }
             }
             (Packet::Batch(id, batch), _) => {

@@ -127,16 +127,14 @@ impl Stream {
                 count += 1;
             }
         }
-        let (newest_dropped_at, started_at, resend_at) =
-            (self.newest_dropped_at, now, now + RESEND_AFTER);
         self.in_flight = Some(InFlightBatch {
             number,
             batch: batch.clone(),
             count,
             partial_bytes_sent,
-            newest_dropped_at,
-            started_at,
-            resend_at,
+            newest_dropped_at: self.newest_dropped_at,
+            started_at: now,
+            resend_at: now + RESEND_AFTER,
         });
         Some((number, batch))
     }

@@ -112,12 +112,8 @@ impl Network {
                 self.packets.push((self.now, from, to, Packet::Ack(id, answers.collect())));
             }
             Endpoint::Core(core) => {
-                self.packets.push((
-                    self.now,
-                    PeerCore { core, ..from },
-                    Endpoint::Core(from.core),
-                    packet,
-                ));
+                let to = PeerCore { core, ..from };
+                self.packets.push((self.now, to, Endpoint::Core(from.core), packet));
             }
             Endpoint::Peer(to) if to.node.0 == 3 && self.partition.is_some() => {}
             Endpoint::Peer(to) => {
@@ -126,12 +122,8 @@ impl Network {
                 for _ in 0..self.faults.as_mut().map_or(1, |random| random.u8(0..=3)) {
                     let delay =
                         Micros(self.faults.as_mut().map_or(0, |random| random.u64(..SHORT_WAIT.0)));
-                    self.packets.push((
-                        self.now + delay,
-                        peer(smp, to.core.0 % smp),
-                        Endpoint::Peer(from),
-                        packet.clone(),
-                    ));
+                    let to = peer(smp, to.core.0 % smp);
+                    self.packets.push((self.now + delay, to, Endpoint::Peer(from), packet.clone()));
                 }
             }
         }
@@ -158,10 +150,8 @@ fn messages_arrive_once_and_in_order_over_bad_links() {
         for (to, from) in cores.iter().flat_map(|to| cores.iter().map(move |from| (to, from))) {
             let prefix = format!("{from} ");
             let numbers = network.received[to].iter().filter_map(|it| it.strip_prefix(&prefix));
-            assert!(
-                numbers.map(|it| it.parse::<u8>().unwrap()).eq(0..50),
-                "seed {seed}: {from} to {to}"
-            );
+            let numbers = numbers.map(|it| it.parse::<u8>().unwrap());
+            assert!(numbers.eq(0..50), "seed {seed}: {from} to {to}");
         }
         assert!(network.receiver_counts.len() == 300 && network.is_idle(), "seed {seed}");
     }
@@ -286,12 +276,8 @@ fn a_message_skips_the_cores_that_do_not_listen() {
         let mut interest = ChannelFilter::NONE;
         interest.insert(ChannelFilter::bit_of(kind, b"a"));
         let batch = Request::SetFilter(CoreId(core), &interest.0).into();
-        network.brokers.get_mut(&peer(3, core)).unwrap().submit(
-            Time(0),
-            None,
-            std::iter::empty(),
-            batch,
-        );
+        let broker = network.brokers.get_mut(&peer(3, core)).unwrap();
+        broker.submit(Time(0), None, std::iter::empty(), batch);
     }
     network.run_for(SHORT_WAIT);
     for from in [peer(1, 0), peer(3, 0)] {

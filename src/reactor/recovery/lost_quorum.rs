@@ -172,7 +172,7 @@ fn predict_version_and_slots(replica: &Replica) -> (ClusterVersion, SlotSet) {
     let (machine, raft) = (&replica.machine, &replica.raft);
     let (mut version, mut slots) = (machine.version(), machine.served_slots().clone());
     machine.moving_slots().for_each(|(slot, _)| slots.insert(slot));
-    let entries = raft.entries_between(replica.durable.snapshot_index(), raft.last_index());
+    let entries = raft.entries_between(replica.durable.snapshot_index, raft.last_index());
     for entry in entries.into_iter().flatten().filter(|it| it.kind == EntryKind::Command) {
         let mut rest: &[u8] = &entry.payload;
         while let Some(frame) = scan_trusted(rest) {

@@ -124,12 +124,12 @@ pub(crate) fn recover(
     let mut core = Core::new(config, persistence);
     core.has_joined = has_joined;
     for replica in &replicas {
-        core.persistence.log_mut().trim(replica.group, replica.durable.snapshot_index());
+        core.persistence.log_mut().trim(replica.group, replica.durable.snapshot_index);
     }
     for replica in &mut replicas {
         // Entries that the snapshot covers are not in memory, but may still be readable from the log.
         let stored_from = core.persistence.log().first_stored_index(replica.group);
-        replica.evict(now, replica.durable.snapshot_index(), stored_from);
+        replica.evict(now, replica.durable.snapshot_index, stored_from);
     }
     for (group, mark) in resets {
         core.persistence.log_mut().stage_reset(group, mark);

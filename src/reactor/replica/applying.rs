@@ -72,7 +72,7 @@ impl Replica {
 
     /// Tells Raft and the core that the entries up to `last` are applied, which take `cost` bytes.
     fn report_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
-        core.retention.record_applied(self.group, last, cost as u64);
+        core.retention.cached_entries.record_applied(self.group, last, cost as u64);
         self.step(now, raft::Input::Applied { index: last });
     }
 

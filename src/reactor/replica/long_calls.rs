@@ -99,8 +99,8 @@ impl Replica {
         let heavy = HEAVY_AFTER_TIME_SLICES.saturating_mul(core.outbox.answers.limits.slice_work);
         let goes_on = |work: &mut Box<SuspendedWork>| {
             let call_work = match &**work {
-                SuspendedWork::Entry { continuation: rest, .. } => rest.executed_instructions(),
-                SuspendedWork::Read { continuation: rest, .. } => rest.executed_instructions(),
+                SuspendedWork::Entry { continuation, .. } => continuation.executed_instructions(),
+                SuspendedWork::Read { continuation, .. } => continuation.executed_instructions(),
             };
             core.long_calls.may_resume(self.group, call_work > heavy)
         };
@@ -115,11 +115,9 @@ impl Replica {
                 let rest = outbox.answers.resume_entry(hosted, applying, rest, &mut outbox.replies);
                 self.count_work(core, before);
                 match rest {
-                    Some(rest) => self.suspend_work(SuspendedWork::Entry {
-                        entry,
-                        waiters,
-                        continuation: rest,
-                    }),
+                    Some(continuation) => {
+                        self.suspend_work(SuspendedWork::Entry { entry, waiters, continuation });
+                    }
                     None => self.end_suspended_entry(core, now, &entry),
                 }
             }

@@ -142,7 +142,7 @@ impl Replica {
         self.machine.check_invariants();
         let (applied, commit) = (self.last_applied_in_log().0, self.raft.commit_index());
         assert!(applied <= commit, "{}: applied {applied} > commit {commit}", self.group);
-        let snapshot = self.durable.snapshot_index();
+        let snapshot = self.durable.snapshot_index;
         assert!(snapshot <= applied, "{}: snapshot {snapshot} > applied {applied}", self.group);
     }
 
@@ -167,10 +167,10 @@ impl Replica {
             data: data.bytes,
             evictable,
             pending_removal,
-            reserved: self.memory.reserved().saturating_sub(state),
+            reserved: self.memory.reservations.bytes.saturating_sub(state),
             entry_bytes: self.raft.entries_bytes() as u64,
             command_bytes: (self.requests.command_bytes() + self.control_queue.bytes()) as u64,
-            read_bytes: self.requests.read_bytes() as u64,
+            read_bytes: self.requests.reads.bytes() as u64,
             incoming: self.download.bytes(),
         }
     }

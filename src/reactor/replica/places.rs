@@ -105,7 +105,7 @@ impl Replica {
         let point = Point { index, term, timestamp, configuration };
         let lanes = [(self.group, point)].into();
         let cut = Cut { index, newest: self.group, lanes };
-        self.lanes.merger = Some(Box::new(Merger::new(cut, self.durable.snapshot_index())));
+        self.lanes.merger = Some(Box::new(Merger::new(cut, self.durable.snapshot_index)));
         tracing::info!(group = %self.group, %index, "several lanes are merged from here on");
         true
     }
@@ -127,7 +127,7 @@ impl Replica {
     pub(crate) fn compact_limit(&self) -> Option<&SnapshotMeta> {
         let covered = &self.lanes.sender.as_ref()?.last_snapshot;
         // The lane's log may lag behind an installed state.
-        let is_new = self.durable.snapshot_index() < covered.index;
+        let is_new = self.durable.snapshot_index < covered.index;
         (is_new && covered.index <= self.raft.applied_index()).then_some(covered)
     }
 

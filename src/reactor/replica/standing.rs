@@ -37,7 +37,7 @@ impl Replica {
     /// Whether a received snapshot at `index` should replace the state. It must not be older than the newest local
     /// snapshot, which would be loaded again after a restart.
     pub(crate) fn wants_snapshot(&self, index: Index) -> bool {
-        let heals = self.is_quarantined() && index >= self.durable.snapshot_index();
+        let heals = self.is_quarantined() && index >= self.durable.snapshot_index;
         self.raft.wants_snapshot(index) || heals
     }
 

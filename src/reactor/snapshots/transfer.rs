@@ -91,9 +91,7 @@ impl Replica {
     pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
         let term = self.raft.term();
         core.snapshots.outgoing.end_other_terms(self.group, self.may_decide().then_some(term));
-        if let Some(receiving) =
-            self.download.receiver.take_if(|receiving| receiving.sender.term != term)
-        {
+        if let Some(receiving) = self.download.receiver.take_if(|it| it.sender.term != term) {
             receiving.discard(&mut core.garbage);
         }
     }
@@ -116,8 +114,7 @@ impl Replica {
         if !current || !wanted || self.is_stale_transfer(sender) {
             return self.send_snapshot_ack(core, sender, 0, true);
         }
-        let begins =
-            self.download.receiver.as_ref().is_none_or(|receiving| receiving.sender != sender);
+        let begins = self.download.receiver.as_ref().is_none_or(|it| it.sender != sender);
         if begins && chunk.offset > 0 {
             // The earlier chunks were lost, here or in transit.
             return self.send_snapshot_ack(core, sender, 0, false);
@@ -126,10 +123,8 @@ impl Replica {
         }
         self.make_room_for_received(core, now);
         let covers = (chunk.index, chunk.term);
-        let receiving = self
-            .download
-            .receiver
-            .get_or_insert_with(|| Box::new(SnapshotReceiver::new(sender, covers)));
+        let new_receiver = || Box::new(SnapshotReceiver::new(sender, covers));
+        let receiving = self.download.receiver.get_or_insert_with(new_receiver);
         let others =
             core.usage.incoming - self.last_usage.incoming + core.other_cores_received_bytes();
         let bytes_max = core.config.memory_max.saturating_add(RECEIVE_SLACK_BYTES);
@@ -137,7 +132,7 @@ impl Replica {
             ChunkResult::Queued if core.snapshots.restore_queue.contains(&self.group) => {}
             ChunkResult::Queued => core.snapshots.restore_queue.push_back(self.group),
             ChunkResult::OutOfOrder(next_offset) => {
-                self.send_snapshot_ack(core, sender, next_offset, false)
+                self.send_snapshot_ack(core, sender, next_offset, false);
             }
             ChunkResult::Rejected => {
                 self.abort_receiving(core);
@@ -201,12 +196,11 @@ impl Replica {
 
     /// Whether `sender` has begun a later transfer since this one.
     fn is_stale_transfer(&self, sender: Sender) -> bool {
-        self.download.receiver.as_deref().is_some_and(
-            |SnapshotReceiver { sender: newest, .. }| {
-                (newest.node, newest.term) == (sender.node, sender.term)
-                    && newest.transfer > sender.transfer
-            },
-        )
+        let Some(newest) = self.download.receiver.as_ref().map(|it| it.sender) else {
+            return false;
+        };
+        (newest.node, newest.term) == (sender.node, sender.term)
+            && newest.transfer > sender.transfer
     }
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.

@@ -146,14 +146,8 @@ mod tests {
             let mut builder = RequestBuilder::new();
             for (value, sequence) in calls.iter().zip((1..).map(Sequence)) {
                 let (kind, key) = (OperationKind::Call, &[0, 0]);
-                builder.push(&wire::Operation {
-                    sequence,
-                    kind,
-                    flags: 0,
-                    key,
-                    value,
-                    expected: &[],
-                });
+                let call = wire::Operation { sequence, kind, flags: 0, key, value, expected: &[] };
+                builder.push(&call);
             }
             builder.encode_write(1, ID.group, SessionId(1), Sequence(1), &mut payload);
         }

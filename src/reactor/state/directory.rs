@@ -91,11 +91,11 @@ impl GroupDirectory {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_placement::NodeInfo;
 
     use sunstar_raft::Configuration;
 
     use super::*;
+    use crate::state::fixtures::initial_map;
 
     const GROUP: GroupId = GroupId(1);
 
@@ -110,13 +110,7 @@ mod tests {
 
     #[test]
     fn the_newest_members_and_the_newest_leader_win() {
-        let info = |id| NodeInfo {
-            id: NodeId(id),
-            client_address: format!("c:{id}"),
-            peer_address: format!("p:{id}"),
-        };
-        let map = ShardMap::initial(vec![info(1), info(2)], 1).expect("valid");
-        let mut directory = GroupDirectory::new(&map);
+        let mut directory = GroupDirectory::new(&initial_map(2, 1));
         let excludes = |directory: &GroupDirectory, term, index| {
             directory.excludes(GROUP, NodeId(1), (Term(term), Index(index)))
         };

@@ -189,22 +189,14 @@ pub(crate) struct UpgradeIndex(pub Index);
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::NodeId;
-    use sunstar_placement::{NodeInfo, ShardMap};
-
     use super::*;
+    use crate::state::fixtures::{initial_map, node_info};
 
     #[test]
     fn the_65th_node_waits_for_cluster_version_2() {
-        let node = |id| NodeInfo {
-            id: NodeId(id),
-            client_address: format!("n{id}:1"),
-            peer_address: format!("n{id}:2"),
-        };
         let refuses = |nodes, id, version| {
-            let master =
-                Master::new(ShardMap::initial((1..=nodes).map(node).collect(), 1).unwrap());
-            exceeds_node_limit(&master, &Command::AddNode(node(id)), ClusterVersion(version))
+            let master = Master::new(initial_map(nodes, 1));
+            exceeds_node_limit(&master, &Command::AddNode(node_info(id)), ClusterVersion(version))
         };
         assert!(refuses(64, 65, 1));
         assert!(!refuses(64, 65, 2) && !refuses(63, 64, 1) && !refuses(64, 7, 1));

@@ -28,11 +28,6 @@ impl Membership {
         self.presence == Presence::Hosted
     }
 
-    /// Returns the epoch since which the shard map has listed the group's current members.
-    pub(crate) fn epoch(&self) -> u64 {
-        self.epoch
-    }
-
     /// Records that the replica has left, but its snapshot files are not deleted yet.
     pub(crate) fn mark_deleting(&mut self) {
         self.presence = Presence::Deleting;

@@ -8,6 +8,8 @@ pub(crate) mod catching_up;
 pub(crate) mod clients;
 pub(crate) mod current_entry;
 pub(crate) mod directory;
+#[cfg(test)]
+pub(crate) mod fixtures;
 pub(crate) mod leadership;
 pub(crate) mod master;
 pub(crate) mod membership;

@@ -9,6 +9,7 @@ use crate::replica::Replica;
 
 impl Replica {
     pub(crate) fn status(&self, with_hash: bool, evictable: Evictable) -> GroupStatus {
+        let mismatch = self.divergence.hashes.last_mismatch();
         GroupStatus {
             group: self.group,
             role: match self.raft.role() {
@@ -30,7 +31,7 @@ impl Replica {
             commit_index: self.raft.commit_index(),
             applied_index: self.applied_index(),
             last_index: self.raft.last_index(),
-            snapshot_index: self.durable.snapshot_index(),
+            snapshot_index: self.durable.snapshot_index,
             unapplied: self.unapplied_count(),
             catching_up: self.catching_up.lag(&self.raft),
             merge_wait_us: self.lanes.wait_us(),
@@ -43,9 +44,9 @@ impl Replica {
             recovering: self.slots.is_fenced() || self.shard_master.is_recovered(),
             quarantined: self.is_quarantined(),
             stalled: self.is_stalled(),
-            heal_attempts: self.divergence.heal_attempts(),
-            agreed_index: self.divergence.agreed_index(),
-            difference: self.divergence.last_mismatch().map(HashMismatchStatus::from_mismatch),
+            heal_attempts: self.divergence.healing.attempts(),
+            agreed_index: self.divergence.hashes.agreed_index(),
+            difference: mismatch.map(HashMismatchStatus::from_mismatch),
             epoch: self.slots.epoch(),
             version: self.machine.version().0,
             arriving: self.slots.arriving_slots().len(),

@@ -36,9 +36,8 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
         effects.log_unreadable = host.core.retention.load_error.take();
     }
     if let Some(stretch) = begin_loading(host) {
-        effects
-            .log_reads
-            .push(host.core.retention.old_entries.begin(Request::UnloadedPayloads, stretch));
+        let read = host.core.retention.old_entries.begin(Request::UnloadedPayloads, stretch);
+        effects.log_reads.push(read);
     }
     while host.core.retention.old_entries.in_flight.len() < READS_IN_FLIGHT_MAX
         && let Some(wanted) = host.core.retention.old_entries.waiting.pop_front()

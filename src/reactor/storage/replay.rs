@@ -26,7 +26,7 @@ pub(super) fn snapshot_for_replay(host: &mut Host, effects: &mut Effects) {
         host.replicas.iter().map(|it| it.durable.replay_instructions).sum::<u64>() > work_max;
     let gain = |i: usize| {
         let replica = &host.replicas[i];
-        let is_behind = replica.durable.snapshot_index() < replica.applied_in_lane(replica.group);
+        let is_behind = replica.durable.snapshot_index < replica.applied_in_lane(replica.group);
         let cost = INSTRUCTIONS_PER_STATE_BYTE * replica.machine.bytes();
         let gain = replica.durable.replay_instructions.checked_sub(cost)?;
         (is_long && is_behind && host.may_snapshot(i)).then_some((gain, i))

@@ -28,7 +28,7 @@ fn maybe_withhold_entry(host: &mut Host, now: Time, id: CommandId, effects: &mut
         return false;
     };
     let replica = &host.replicas[i];
-    let snapshot_index = replica.durable.snapshot_index();
+    let snapshot_index = replica.durable.snapshot_index;
     if replica.lanes.merger.as_ref().map_or(snapshot_index, |it| it.snapshot_index) < index {
         let has_passed = replica.applied_index() >= index && !replica.machine.is_suspended();
         if has_passed && host.may_snapshot(i) && host.core.snapshots.can_start_write(now) {

@@ -79,7 +79,7 @@ fn date_offset(
     present: i64,
     now: Time,
 ) -> Option<i64> {
-    let is_there = |node: &&NodeId| **node == core.config.node || core.peers.is_up(**node);
+    let is_there = |node: &&NodeId| core.is_reachable(**node);
     let walls = members.voters.iter().filter(is_there).map(|&node| core.wall_clock_of(node, now));
     let mut ahead = walls
         .map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()))

@@ -52,7 +52,7 @@ impl Reactor {
         if self.host.core.meta_nodes().any(|hub| hub == node) {
             self.host.core.peers.invalidate_mesh();
         }
-        self.host.core.snapshots.link_reset(node);
+        self.host.core.snapshots.outgoing.reset(node);
         if !self.host.core.map.lanes.is_empty()
             || self.host.replicas.iter().any(|it| it.is_hosted() && it.is_catching_up())
         {
@@ -68,7 +68,7 @@ impl Reactor {
     /// Has the replicas that share a group with `node` send again, because its link was reset and
     /// messages may be lost.
     pub(super) fn reset_peer(&mut self, now: Time, node: NodeId) {
-        self.host.core.snapshots.link_reset(node);
+        self.host.core.snapshots.outgoing.reset(node);
         self.placement.resync_map_with(&mut self.host.core, node);
         self.movement.resend_progress_to(&mut self.host, node);
         for i in 0..self.host.replicas.len() {

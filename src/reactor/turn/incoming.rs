@@ -51,143 +51,118 @@ impl Reactor {
     }
 
     fn handle_peer_message(&mut self, now: Time, from: PeerCore, message: PeerMessage<'_>) {
+        let Self { host, movement, .. } = self;
         let (group, term) = (message.group, message.term);
-        let i = self
-            .host
-            .index_of(group)
-            .or_else(|| self.members.create_replica(&mut self.host, now, &message));
+        let i = host.index_of(group).or_else(|| self.members.create_replica(host, now, &message));
         let leads = is_from_leader(&message);
-        let incoming = convert::from_wire(from.node, self.host.core.config.node, message);
+        let Some(incoming) = convert::from_wire(from.node, host.core.config.node, message) else {
+            return tracing::warn!(%from, "entry of an unknown kind refused");
+        };
         match (incoming, i) {
-            (Some(IncomingMessage::GroupLocation(told)), _) => {
-                self.members.handle_location(
-                    &mut self.host,
-                    &mut self.movement,
-                    from.node,
-                    group,
-                    &told,
-                );
+            (IncomingMessage::GroupLocation(told), _) => {
+                self.members.handle_location(host, movement, from.node, group, &told);
             }
-            (Some(IncomingMessage::AdminRequest { request, body }), _) => {
+            (IncomingMessage::AdminRequest { request, body }, _) => {
                 self.handle_admin_request(now, from.node, group, request, body);
             }
-            (Some(IncomingMessage::AdminReply { request, body }), _) => {
-                self.administration.handle_reply(&mut self.host.core, request, body);
+            (IncomingMessage::AdminReply { request, body }, _) => {
+                self.administration.handle_reply(&mut host.core, request, body);
             }
-            (Some(IncomingMessage::UserSync(message)), _) => {
-                self.users.receive(&mut self.host.core, from.node, &message);
+            (IncomingMessage::UserSync(message), _) => {
+                self.users.receive(&mut host.core, from.node, &message);
             }
-            (Some(IncomingMessage::PubSub(body)), _) => {
-                self.host.core.broker.handle_peer_packet(now, from, body);
+            (IncomingMessage::PubSub(body), _) => {
+                host.core.broker.handle_peer_packet(now, from, body);
             }
-            (Some(IncomingMessage::Map { epoch, body }), _) => {
-                self.placement.handle_map_message(
-                    &mut self.host,
-                    &mut self.movement,
-                    now,
-                    from.node,
-                    epoch,
-                    body,
-                );
+            (IncomingMessage::Map { epoch, body }, _) => {
+                self.placement.handle_map_message(host, movement, now, from.node, epoch, body);
             }
-            (Some(IncomingMessage::SlotMigration { body, sender, hops }), _) => {
+            (IncomingMessage::SlotMigration { body, sender, hops }, _) => {
                 let origin = MessageOrigin { sender, node: from.node };
-                self.movement.receive_or_relay(&mut self.host, now, group, origin, hops, body);
+                movement.receive_or_relay(host, now, group, origin, hops, body);
             }
-            (Some(IncomingMessage::Raft(message)), Some(i))
-                if disk_health(&self.host.core)
-                    .max(memory_health(&self.host, i))
-                    .declines(&message.body) => {}
-            (Some(IncomingMessage::Raft(mut message)), Some(i))
-                if accepts_sender(&self.host, i, &message) =>
-            {
+            (IncomingMessage::Raft(message), Some(i))
+                if disk_health(&host.core).max(memory_health(host, i)).declines(&message.body) => {}
+            (IncomingMessage::Raft(mut message), Some(i)) if accepts_sender(host, i, &message) => {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
-                    self.host.replicas[i].step(now, raft::Input::Message(message));
-                    return self.host.touch_if_needed(i);
+                    host.replicas[i].step(now, raft::Input::Message(message));
+                    return host.touch_if_needed(i);
                 }
                 if let raft::MessageBody::Append { commit_index, .. } = message.body {
-                    self.host.replicas[i].catching_up.set_target_index(commit_index);
+                    host.replicas[i].catching_up.set_target_index(commit_index);
                 }
                 if is_planted(PlantedBug::RollbackUnnoticed)
                     && let raft::MessageBody::Heartbeat { commit_index, .. } = &mut message.body
                 {
-                    *commit_index = self.host.replicas[i].raft.last_index().min(*commit_index);
+                    *commit_index = host.replicas[i].raft.last_index().min(*commit_index);
                 }
-                self.host.step_raft(now, i, raft::Input::Message(message));
+                host.step_raft(now, i, raft::Input::Message(message));
                 if leads {
-                    postpone_retirement(&mut self.host, now, i, from.node);
+                    postpone_retirement(host, now, i, from.node);
                 }
             }
-            (Some(IncomingMessage::SnapshotChunk(chunk)), Some(i)) => {
-                self.host.touch(i).catching_up.set_target_index(chunk.index);
-                self.host.replicas[i].handle_snapshot_chunk(
-                    &mut self.host.core,
+            (IncomingMessage::SnapshotChunk(chunk), Some(i)) => {
+                host.touch(i).catching_up.set_target_index(chunk.index);
+                host.replicas[i].handle_snapshot_chunk(
+                    &mut host.core,
                     from.node,
                     term,
                     &chunk,
                     now,
                 );
             }
-            (Some(IncomingMessage::SnapshotAck(ack)), Some(i)) => {
-                self.host.touch(i);
-                self.host.replicas[i].handle_snapshot_ack(&mut self.host.core, from.node, ack, now);
+            (IncomingMessage::SnapshotAck(ack), Some(i)) => {
+                host.touch(i);
+                host.replicas[i].handle_snapshot_ack(&mut host.core, from.node, ack, now);
             }
-            (Some(IncomingMessage::StateHash(HashMessage::Wants)), Some(i)) => {
-                self.host.replicas[i].handle_state_request(&mut self.host.core, from.node, now);
-                self.host.touch(i);
+            (IncomingMessage::StateHash(HashMessage::Wants), Some(i)) => {
+                host.replicas[i].handle_state_request(&mut host.core, from.node, now);
+                host.touch(i);
             }
-            (Some(IncomingMessage::StateHash(message)), Some(i)) => {
-                let core = &mut self.host.core;
-                self.host.replicas[i].handle_state_message(core, now, from.node, term, message);
-                self.host.touch(i);
+            (IncomingMessage::StateHash(message), Some(i)) => {
+                let core = &mut host.core;
+                host.replicas[i].handle_state_message(core, now, from.node, term, message);
+                host.touch(i);
             }
-            (Some(IncomingMessage::MemoryControl(message)), Some(i)) => {
-                deliver_memory_message(&mut self.host, now, i, from.node, term, message);
+            (IncomingMessage::MemoryControl(message), Some(i)) => {
+                deliver_memory_message(host, now, i, from.node, term, message);
             }
-            (Some(_), _) => {}
-            (None, _) => tracing::warn!(%from, "entry of an unknown kind refused"),
+            _ => {}
         }
     }
 
     pub(super) fn handle_core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
+        let Self { host, movement, .. } = self;
         match message {
             CoreMessage::Request { connection, frame } => {
-                route_forwarded_frame(&mut self.host, now, from, connection, frame);
+                route_forwarded_frame(host, now, from, connection, frame);
             }
             CoreMessage::Reply { connection, bytes } => {
-                self.host.core.outbox.relay(connection, &bytes);
+                host.core.outbox.relay(connection, &bytes);
             }
             CoreMessage::ClientClosed { connection } => {
-                handle_client_closed(&mut self.host, now, Some(from), connection);
+                handle_client_closed(host, now, Some(from), connection);
             }
-            CoreMessage::LocalReplies(replies) => self.host.core.outbox.relay_local(replies),
+            CoreMessage::LocalReplies(replies) => host.core.outbox.relay_local(replies),
             CoreMessage::GroupLocation { group, location } => {
-                _ = self.members.record(&mut self.host, &mut self.movement, group, &location);
+                _ = self.members.record(host, movement, group, &location);
             }
             CoreMessage::NewShardMap { bytes } => self.adopt_map(now, &bytes),
             CoreMessage::MapOverdue { bytes } => {
-                use_overdue_map(&mut self.host, &mut self.movement, &bytes);
+                use_overdue_map(host, movement, &bytes);
             }
-            CoreMessage::MemoryControl(body) => {
-                self.host.core.handle_memory_message(now, from, &body)
-            }
+            CoreMessage::MemoryControl(body) => host.core.handle_memory_message(now, from, &body),
             CoreMessage::UserSync(update) => {
-                self.users.handle_update(&mut self.host.core, from, *update)
+                self.users.handle_update(&mut host.core, from, *update);
             }
-            CoreMessage::PubSub(packet) => {
-                self.host.core.broker.handle_core_packet(now, from, *packet)
-            }
+            CoreMessage::PubSub(packet) => host.core.broker.handle_core_packet(now, from, *packet),
             CoreMessage::VersionInForce { version } => {
-                set_version_in_force(&mut self.host, version, false);
+                set_version_in_force(host, version, false);
             }
-            CoreMessage::VersionTrusted { version } => {
-                handle_version_trusted(&mut self.host, version)
-            }
-            CoreMessage::LaneTraffic { lane, body } => {
-                handle_lane_message(&mut self.host, now, lane, *body)
-            }
+            CoreMessage::VersionTrusted { version } => handle_version_trusted(host, version),
+            CoreMessage::LaneTraffic { lane, body } => handle_lane_message(host, now, lane, *body),
             CoreMessage::SlotMigration { group, bytes } => {
-                self.movement.queue_message(&mut self.host.core, group, None, &bytes);
+                movement.queue_message(&mut host.core, group, None, &bytes);
             }
         }
     }
@@ -234,12 +209,8 @@ impl Reactor {
             }
             Err(error) => Err(refusal(GroupError::Invalid, error.to_string())),
         };
-        self.administration.answer_group(
-            &mut self.host.core,
-            Caller::Node(from, request),
-            group,
-            answer,
-        );
+        let caller = Caller::Node(from, request);
+        self.administration.answer_group(&mut self.host.core, caller, group, answer);
     }
 
     /// Delivers queued slot migration messages up to the per-turn limit, and then runs the local leaders' migration steps.
@@ -265,30 +236,18 @@ impl Reactor {
         origin: Option<MessageOrigin>,
         frame: &[u8],
     ) -> usize {
+        let Self { host, movement, .. } = self;
         let Some(frame) = frame::scan_trusted(frame) else { return 0 };
-        match (parse_message(&frame), self.host.index_of(group)) {
+        match (parse_message(&frame), host.index_of(group)) {
             (Ok(Some(Message::LinkBroken { node, unreachable })), Some(i)) => {
-                self.host.replicas[i].leadership.broken_links.record_report(node, unreachable, now);
+                host.replicas[i].leadership.broken_links.record_report(node, unreachable, now);
             }
             (Ok(Some(message)), Some(i)) if group == META => {
-                self.placement.receive(
-                    &mut self.host,
-                    &mut self.movement,
-                    now,
-                    i,
-                    origin,
-                    &message,
-                );
+                self.placement.receive(host, movement, now, i, origin, &message);
             }
             (Ok(Some(message)), Some(i)) => {
-                return self.movement.handle_group_message(
-                    &mut self.host,
-                    now,
-                    i,
-                    origin,
-                    message,
-                    frame.bytes.len(),
-                );
+                let length = frame.bytes.len();
+                return movement.handle_group_message(host, now, i, origin, message, length);
             }
             (Ok(_), _) => {}
             (Err(error), _) => {

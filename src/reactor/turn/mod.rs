@@ -75,27 +75,28 @@ pub struct Reactor {
 impl Reactor {
     /// Handles one input. This is cheap, because most work is deferred to [`Reactor::finish_turn`].
     pub fn step(&mut self, now: Time, input: Input<'_>) {
+        let host = &mut self.host;
         match input {
             Input::ClientFrame { connection, frame } => {
-                route_client_frame(&mut self.host, &mut self.backups, now, connection, frame);
+                route_client_frame(host, &mut self.backups, now, connection, frame);
             }
             Input::PeerFrame { from, frame } => self.handle_peer_frame(now, from, frame),
             Input::CoreMessage { from, message } => self.handle_core_message(now, from, message),
             Input::NotForwarded { connection, frame } => {
-                reject_unforwarded(&mut self.host.core, connection, frame);
+                reject_unforwarded(&mut host.core, connection, frame);
             }
             Input::LogWritten { write_id } => {
-                let ready = self.host.core.persistence.write_completed(write_id);
-                run_durable_actions(&mut self.host, now, ready);
+                let ready = host.core.persistence.write_completed(write_id);
+                run_durable_actions(host, now, ready);
             }
-            Input::LogReadDone { id, bytes } => handle_log_read(&mut self.host, now, id, bytes),
-            Input::SegmentReady { segment } => segment_ready(&mut self.host.core, segment),
+            Input::LogReadDone { id, bytes } => handle_log_read(host, now, id, bytes),
+            Input::SegmentReady { segment } => segment_ready(&mut host.core, segment),
             Input::SegmentFailed { segment } => {
-                segment_failed(&mut self.host, &mut self.handovers, now, segment);
+                segment_failed(host, &mut self.handovers, now, segment);
             }
-            Input::SnapshotWritten { snapshot } => snapshot_written(&mut self.host, now, snapshot),
-            Input::SnapshotFailed { snapshot } => snapshot_failed(&mut self.host, now, snapshot),
-            Input::SnapshotsRemoved { group } => handle_snapshots_removed(&mut self.host, group),
+            Input::SnapshotWritten { snapshot } => snapshot_written(host, now, snapshot),
+            Input::SnapshotFailed { snapshot } => snapshot_failed(host, now, snapshot),
+            Input::SnapshotsRemoved { group } => handle_snapshots_removed(host, group),
             Input::AdminGroup { ticket, group, operation } => {
                 self.run_group_operation(now, ticket, group, &operation);
             }
@@ -106,46 +107,42 @@ impl Reactor {
             Input::AskMaster { ticket, request } => {
                 self.ask_master(now, Caller::Local(ticket), *request);
             }
-            Input::UsersLoaded { table } => self.users.load_stored(&mut self.host.core, table),
+            Input::UsersLoaded { table } => self.users.load_stored(&mut host.core, table),
             Input::UsersWritten { version } => self.users.mark_stored(version),
             Input::MapWritten { epoch } => self.map_written(now, epoch),
             Input::MapReceived { epoch, bytes } => {
-                self.placement.receive_map(&mut self.host, &mut self.movement, now, epoch, bytes);
+                self.placement.receive_map(host, &mut self.movement, now, epoch, bytes);
             }
             Input::NodeUp { node, incarnation, is_first, smp } => {
                 self.node_up(now, node, incarnation, is_first, smp);
             }
             Input::NodeDown { node } => self.node_down(now, node),
             Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
-            Input::HandOverLeadership => self.handovers.hand_over_all(&mut self.host, now),
-            Input::TrackChanges { enabled } => {
-                self.invalidations.set_enabled(&mut self.host, enabled)
-            }
-            Input::ClientsPaused { until } => pause_key_removal(&mut self.host, now, until),
+            Input::HandOverLeadership => self.handovers.hand_over_all(host, now),
+            Input::TrackChanges { enabled } => self.invalidations.set_enabled(host, enabled),
+            Input::ClientsPaused { until } => pause_key_removal(host, now, until),
             Input::PubSub(message) => {
-                let (broker, nodes) = self.host.core.broker_and_nodes();
+                let (broker, nodes) = host.core.broker_and_nodes();
                 broker.handle_gateway(nodes, now, message);
             }
-            Input::CapClusterVersion { version_max } => cap_version(&mut self.host, version_max),
+            Input::CapClusterVersion { version_max } => cap_version(host, version_max),
             Input::LeaderZone { nodes } => {
-                if *nodes != *self.host.core.peers.leader_zone {
-                    nodes.clone_into(&mut self.host.core.peers.leader_zone);
-                    self.handovers.schedule_leader_check(&self.host.core, now);
+                if *nodes != *host.core.peers.leader_zone {
+                    nodes.clone_into(&mut host.core.peers.leader_zone);
+                    self.handovers.schedule_leader_check(&host.core, now);
                 }
             }
             Input::ConcentrateSlotsAtBootstrap => self.placement.concentrate_slots_at_bootstrap(),
             Input::SuperviseAtFirstStart { auto_balance } => {
                 self.placement.enable_supervision(auto_balance);
             }
-            Input::LimitFullMesh { nodes_max: nodes } => {
-                self.host.core.peers.set_full_mesh_limit(nodes)
-            }
+            Input::LimitFullMesh { nodes_max } => host.core.peers.set_full_mesh_limit(nodes_max),
             Input::WallClockChanged { offset } => {
-                self.clock_timers.set_wall_offset(&mut self.host.core, now, offset);
+                self.clock_timers.set_wall_offset(&mut host.core, now, offset);
             }
             // Commands already accepted from a closed connection are still executed.
             Input::ClientClosed { connection } => {
-                handle_client_closed(&mut self.host, now, None, connection);
+                handle_client_closed(host, now, None, connection);
             }
             Input::Tick => {}
         }
@@ -207,13 +204,13 @@ impl Reactor {
         self.users.sync_table(&mut self.host, &mut self.administration, now, effects);
         let core = &mut self.host.core;
         core.broker.flush_if_due(&mut core.peers, &core.map, now, effects);
-        core.snapshots.send(now, &mut core.peers);
+        core.snapshots.outgoing.send(now, &mut core.peers);
         core.peers.drain_into(effects);
         for send in &effects.peer_sends {
             core.peers.bulk.record(now, send.bytes.len() as u64, core.config.election_timeout);
         }
-        core.outbox.drain(core.broker.undelivered_batches(now), effects);
-        effects.core_sends.append(&mut core.core_sends);
+        core.outbox.replies.drain(core.broker.undelivered_batches(now), effects);
+        effects.core_sends.append(&mut core.mesh_sends);
         self.administration.drain_into(effects);
         self.placement.drain_into(effects);
         core.snapshots.drain_into(effects);
@@ -302,7 +299,7 @@ impl Reactor {
             }
             self.host.rearm_timer(i);
         }
-        for (group, to) in self.host.core.snapshots.check_transfers(now) {
+        for (group, to) in self.host.core.snapshots.outgoing.check_timeouts(now) {
             let Some(i) = self.host.index_of(group) else { continue };
             self.host.step_raft(now, i, raft::Input::SnapshotFailed { to });
         }

@@ -110,7 +110,7 @@ impl Reactor {
             log_segment_waits: waits.count,
             log_segment_wait_ms: waits.total.0 / 1_000,
             log_segment_wait_max_ms: waits.longest.0 / 1_000,
-            log_reads: self.host.core.retention.read_count(),
+            log_reads: self.host.core.retention.old_entries.started_count,
             log_segments: self.host.core.persistence.log().live_segments() as u64,
             log_size_bytes: self.host.core.persistence.log().live_bytes(),
             entries_in_memory_bytes: self.host.core.usage.entry_bytes,
@@ -122,7 +122,7 @@ impl Reactor {
             unreclaimed_keys: self.movement.unreclaimed_keys(&self.host),
             snapshots: self.host.core.snapshots.finished_count(),
             makes_snapshot: self.host.core.snapshots.is_writing_any(),
-            divergences: self.host.core.divergences.count(),
+            divergences: self.host.core.divergences,
         }
     }
 
@@ -131,7 +131,7 @@ impl Reactor {
     pub fn unready_groups(cores: &[&Self]) -> Vec<String> {
         let Some(core) = cores.first().map(|it| &it.host.core) else { return Vec::new() };
         let replicas: Vec<_> = cores.iter().flat_map(|it| it.statuses(false)).collect();
-        let is_up = |node| node == core.config.node || core.peers.is_up(node);
+        let is_up = |node| core.is_reachable(node);
         let needed = needed_replicas(&core.map, replicas.iter().collect(), &is_up);
         needed.into_iter().filter_map(GroupStatus::unready_reason).collect()
     }
@@ -169,16 +169,13 @@ impl Reactor {
 
     /// The bytes that the core holds in memory. Cheap.
     pub fn memory_usage(&self) -> MemoryView {
-        let (held, overcommit_max) =
-            (self.host.core.usage, self.host.core.config.overcommit_bytes_max());
-        let (state_bytes, reserved_bytes, incoming_snapshot_bytes) =
-            (held.state, held.reserved, held.incoming);
+        let core = &self.host.core;
         MemoryView {
-            state_bytes,
-            reserved_bytes,
-            image_bytes: self.host.core.memory.image_bytes,
-            incoming_snapshot_bytes,
-            overcommit_max,
+            state_bytes: core.usage.state,
+            reserved_bytes: core.usage.reserved,
+            image_bytes: core.memory.image_bytes,
+            incoming_snapshot_bytes: core.usage.incoming,
+            overcommit_max: core.config.overcommit_bytes_max(),
         }
     }
 

@@ -37,16 +37,11 @@ impl Users {
         let version = host.replicas[i].machine.version();
         let has_settings = !ClusterSettings::in_table(&table.bytes).is_empty();
         if !version.rules().has_users() || has_settings && !version.rules().has_settings() {
-            return Err(refusal(
-                GroupError::NotReady,
-                "the shard master is still recovering".to_owned(),
-            ));
+            return Err(refusal(GroupError::NotReady, "the shard master is still recovering"));
         }
         if !(1..=USER_TABLE_MAX).contains(&table.bytes.len()) {
-            return Err(refusal(
-                GroupError::Invalid,
-                format!("a table of users has 1 to {USER_TABLE_MAX} bytes"),
-            ));
+            let message = format!("a table of users has 1 to {USER_TABLE_MAX} bytes");
+            return Err(refusal(GroupError::Invalid, message));
         }
         let order = Order::SetUsers { version: table.version, table: &table.bytes };
         let (term, index) = host.propose_control(now, i, &order)?;
@@ -72,21 +67,14 @@ impl Users {
         while let Some(PendingProposal { term, index, waiter: caller }) =
             self.proposed_changes.take_upto(applied)
         {
-            match decisions
-                .iter()
-                .find(|it| (it.term, it.index) == (term, index))
-                .map(|it| &it.result)
-            {
+            let decision = decisions.iter().find(|it| (it.term, it.index) == (term, index));
+            match decision.map(|it| &it.result) {
                 Some(&Ok(Some(version))) => {
                     self.unsynced_changes.push(PendingChange { caller, version, applied_at: now });
                 }
                 Some(_) => {
-                    let message = "another change came first".to_owned();
-                    administration.answer_placement(
-                        &mut host.core,
-                        caller,
-                        Err(refusal(GroupError::UnderWay, message)),
-                    );
+                    let refused = refusal(GroupError::UnderWay, "another change came first");
+                    administration.answer_placement(&mut host.core, caller, Err(refused));
                 }
                 // The entry was replaced or is covered by a snapshot. Its outcome is unknown, so no answer is sent.
                 None => {}

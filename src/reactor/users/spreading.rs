@@ -79,7 +79,7 @@ impl Users {
             }
             UsersUpdate::Applied(version) => _ = self.core_versions.insert(from, version),
             UsersUpdate::PeerVersion(node, version) => {
-                self.handle_peer_version(core, node, version)
+                self.handle_peer_version(core, node, version);
             }
         }
     }
@@ -225,7 +225,7 @@ fn witness_groups(core: &Core) -> impl Iterator<Item = &Configuration> {
 
 fn send_to_first_core(core: &mut Core, update: UsersUpdate) {
     let message = CoreMessage::UserSync(Box::new(update));
-    core.core_sends.push(CoreSend { to: CoreId(0), message });
+    core.mesh_sends.push(CoreSend { to: CoreId(0), message });
 }
 
 fn broadcast_to_cores(core: &mut Core, update: &UsersUpdate) {

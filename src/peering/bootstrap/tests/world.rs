@@ -5,13 +5,13 @@
 use std::rc::Rc;
 
 use fastrand::Rng;
-use sunstar_base::{AlignedBuf, CoreId, Incarnation, WallTime};
-use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_base::{AlignedBuf, Incarnation, WallTime};
 use sunstar_wire::frame::trusted_frames;
 
 use super::*;
+use crate::fixtures::{initial_map, settings};
 use crate::registry::tests::Disk;
-use crate::{Incarnations, Output, Peering, Settings};
+use crate::{Incarnations, Output, Peering};
 
 const NODES: usize = 5;
 const TIME_STEP: Micros = Micros::from_millis(20);
@@ -74,50 +74,27 @@ fn node_index(address: &str) -> usize {
     address[1..].parse::<usize>().unwrap() - 1
 }
 
-fn test_map(nodes: usize) -> Rc<ShardMap> {
-    let info = |at| NodeInfo {
-        id: node_id(at),
-        client_address: format!("c{at}"),
-        peer_address: node_id(at).to_string(),
-    };
-    Rc::new(ShardMap::initial((0..nodes).map(info).collect(), 1).unwrap())
-}
-
 impl World {
     fn founders_hash(&self) -> Founders {
         founders(self.founders as u64)
     }
 
     fn start(&mut self, at: usize) {
-        let (hash, count) = (self.founders_hash(), self.founders);
+        let (founders, count, state) = (self.founders_hash(), self.founders, self.initial_state);
         let machine = &mut self.machines[at];
         (machine.reachable_for, machine.was_out_of_reach) = (Micros(0), false);
         machine.process = match &machine.directory {
-            None => {
-                Process::Starting(new_node(node_id(at), count as u64, self.initial_state, self.now))
-            }
+            None => Process::Starting(new_node(node_id(at), count as u64, state, self.now)),
             Some(directory) if directory.has_rival => Process::Down,
             Some(directory) => {
-                let settings = Settings {
-                    cluster: directory.cluster,
-                    founding_config: directory.is_founder.then_some(FoundingConfig {
-                        founders: hash,
-                        groups: None,
-                        state: self.initial_state,
-                    }),
-                    node: node_id(at),
-                    incarnation: directory.incarnation,
-                    core: CoreId(0),
-                    smp: 1,
-                    election_timeout: SECOND,
-                    resp_address: None,
-                    plain_address: None,
-                    encode_map: |_| vec![7],
-                };
+                let mut settings = settings(directory.cluster, node_id(at), directory.incarnation);
+                let founding = FoundingConfig { founders, groups: None, state };
+                settings.founding_config = directory.is_founder.then_some(founding);
                 let nodes =
                     if self.original_cluster == Some(directory.cluster) { NODES } else { count };
                 let met = Incarnations::parse(&directory.peers.text).unwrap();
-                Process::Running(Box::new(Peering::new(self.now, settings, test_map(nodes), met)))
+                let map = Rc::new(initial_map(1..=nodes as u64, 1));
+                Process::Running(Box::new(Peering::new(self.now, settings, map, met)))
             }
         };
     }
@@ -193,10 +170,8 @@ impl World {
             None => {}
             Some(StartMode::Founder) => {
                 if self.original_cluster.is_some() {
-                    assert!(
-                        self.machines[at].was_out_of_reach,
-                        "it founds within reach of its cluster"
-                    );
+                    let machine = &self.machines[at];
+                    assert!(machine.was_out_of_reach, "it founds within reach of its cluster");
                     assert_eq!(self.initial_state, InitialState::Auto, "founding is forbidden");
                     self.outcome_counts[1] += 1;
                 }
@@ -282,10 +257,8 @@ impl World {
                 let directory = self.machines[from].directory.as_mut().unwrap();
                 assert!(!directory.is_original, "the cluster with the data yields");
                 if rival.has_no_acks && directory.is_new {
-                    assert!(
-                        self.founders > 1 && directory.peers.text.is_empty(),
-                        "it may have data"
-                    );
+                    let has_met_nobody = directory.peers.text.is_empty();
+                    assert!(self.founders > 1 && has_met_nobody, "it may have data");
                     self.machines[from].directory = None;
                     self.outcome_counts[2] += 1;
                 } else {
@@ -309,20 +282,13 @@ impl World {
             machine.was_out_of_reach |= !is_reachable;
             let is_astray =
                 machine.directory.as_ref().is_some_and(|it| it.cluster != first && it.is_founder);
-            assert!(
-                !is_astray || machine.reachable_for <= DIAL_INTERVAL_MAX,
-                "a second cluster serves"
-            );
+            let may_be_unnoticed = machine.reachable_for <= DIAL_INTERVAL_MAX;
+            assert!(!is_astray || may_be_unnoticed, "a second cluster serves");
         }
-        let begins_again = |it: &Machine| {
-            it.directory
-                .as_ref()
-                .is_some_and(|it| it.cluster == first && it.is_founder && !it.is_original)
-        };
-        assert!(
-            !self.machines[..self.founders].iter().all(begins_again),
-            "the first groups begin again"
-        );
+        let is_refounded = |it: &Directory| it.cluster == first && it.is_founder && !it.is_original;
+        let begins_again = |it: &Machine| it.directory.as_ref().is_some_and(is_refounded);
+        let founders = &self.machines[..self.founders];
+        assert!(!founders.iter().all(begins_again), "the first groups begin again");
     }
 
     /// Starts the initial nodes in random order, and then lets the remaining nodes join.

@@ -2,12 +2,12 @@ use sunstar_base::{
     ClusterId, CoreId, GroupId, Incarnation, Index, Micros, PeerCore, Sequence, SlotSet, WallTime,
 };
 use sunstar_kv::{Command, Machine, Operation, Position};
-use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_raft::Configuration;
 use sunstar_wal as wal;
 use sunstar_wire::peer::PeerBatchBuilder;
 
 use super::*;
+use crate::state::fixtures::initial_map;
 use crate::state::snapshots::stream::SnapshotStream;
 use crate::{Effects, Input, Reactor, ReactorConfig, Recovered};
 
@@ -19,15 +19,6 @@ const TRANSFER: u64 = 7;
 /// The most bytes restored in one event-loop turn. A chunk may exceed its nominal size by one record.
 const TURN_BYTES_MAX: u64 = (BYTES_PER_TURN + PIECE_BYTES + (1 << 10)) as u64;
 
-fn test_map() -> ShardMap {
-    let node = |id| {
-        let address = |port: u64| format!("127.0.0.1:{}", port + id);
-        let (client_address, peer_address) = (address(7000), address(8000));
-        NodeInfo { id: NodeId(id), client_address, peer_address }
-    };
-    ShardMap::initial((1..=3).map(node).collect(), 2).expect("a valid map")
-}
-
 fn config() -> ReactorConfig {
     ReactorConfig {
         cluster: ClusterId(1),
@@ -35,7 +26,7 @@ fn config() -> ReactorConfig {
         incarnation: Incarnation(1),
         core: CoreId(0),
         smp: 1,
-        shard_map: test_map(),
+        shard_map: initial_map(3, 2),
         seed: 1,
         wall_offset: 0,
         election_timeout: Micros::from_secs(1),
@@ -65,19 +56,19 @@ impl Follower {
         let (incarnation, is_first, smp) = (Incarnation(2), true, 1);
         follower.reactor.step(now, Input::NodeUp { node: LEADER, incarnation, is_first, smp });
         let heartbeat = || PeerBody::Heartbeat { commit_index: Index(0), round: 0 };
-        follower.receive_batch(&[(G1, heartbeat()), (G2, heartbeat())]);
+        follower.receive_batch(LEADER, TERM, &[(G1, heartbeat()), (G2, heartbeat())]);
         follower.run_turn();
         follower
     }
 
-    fn receive_batch(&mut self, bodies: &[(GroupId, PeerBody<'_>)]) {
+    fn receive_batch(&mut self, node: NodeId, term: Term, bodies: &[(GroupId, PeerBody<'_>)]) {
         let mut builder = PeerBatchBuilder::default();
         for (group, body) in bodies {
-            builder.push(*group, TERM, body);
+            builder.push(*group, term, body);
         }
         let mut frame = Vec::new();
         builder.finish(&mut frame);
-        let from = PeerCore { node: LEADER, core: CoreId(0) };
+        let from = PeerCore { node, core: CoreId(0) };
         self.reactor.step(self.now, Input::PeerFrame { from, frame: &frame });
     }
 
@@ -86,7 +77,7 @@ impl Follower {
             let (transfer, index, term) = (TRANSFER, Index(9), Term(2));
             let (offset, last) = (*offset, *last);
             let body = PeerBody::SnapshotChunk { transfer, index, term, offset, last, data };
-            self.receive_batch(&[(group, body)]);
+            self.receive_batch(LEADER, TERM, &[(group, body)]);
         }
     }
 
@@ -98,9 +89,12 @@ impl Follower {
         effects
     }
 
+    fn replica(&self, group: GroupId) -> &Replica {
+        &self.reactor.host.replicas[self.reactor.host.index_of(group).expect("it is here")]
+    }
+
     fn receiving(&self, group: GroupId) -> &SnapshotReceiver {
-        let i = self.reactor.host.index_of(group).expect("it is here");
-        self.reactor.host.replicas[i].download.receiver.as_ref().expect("a snapshot is on its way")
+        self.replica(group).download.receiver.as_ref().expect("a snapshot is on its way")
     }
 
     fn restored_bytes(&self, group: GroupId) -> u64 {
@@ -155,8 +149,7 @@ fn each_turn_restores_one_chunk_and_schedules_the_next() {
         assert!(restored > 0 && restored <= TURN_BYTES_MAX, "{restored} bytes in turn {turns}");
         if !follower.waits_to_be_installed(G1) {
             assert_eq!(follower.reactor.deadline(), Time(0), "there is more to do");
-            let i = follower.reactor.host.index_of(G1).expect("it is here");
-            let replica = &follower.reactor.host.replicas[i];
+            let replica = follower.replica(G1);
             assert_eq!((replica.applied_index(), replica.machine.key_count()), (Index(0), 0));
         }
     }
@@ -188,16 +181,8 @@ fn an_aborted_snapshot_is_freed_incrementally() {
         follower.run_turn();
     }
     // The leader of another term starts sending its own snapshot.
-    let mut builder = PeerBatchBuilder::default();
-    builder.push(
-        G1,
-        Term(4),
-        &PeerBody::Vote { last_index: Index(9), last_term: Term(3), transfer: true },
-    );
-    let mut frame = Vec::new();
-    builder.finish(&mut frame);
-    let from = PeerCore { node: NodeId(3), core: CoreId(0) };
-    follower.reactor.step(follower.now, Input::PeerFrame { from, frame: &frame });
+    let vote = PeerBody::Vote { last_index: Index(9), last_term: Term(3), transfer: true };
+    follower.receive_batch(NodeId(3), Term(4), &[(G1, vote)]);
     let mut steps = Vec::new();
     loop {
         follower.run_turn();
@@ -209,6 +194,5 @@ fn an_aborted_snapshot_is_freed_incrementally() {
     }
     let falls = steps.windows(2).map(|pair| pair[0] - pair[1]);
     assert!(steps[0] > 10_000 && falls.max() <= Some(4_096 + 8), "{steps:?}");
-    let i = follower.reactor.host.index_of(G1).expect("it is here");
-    assert!(follower.reactor.host.replicas[i].download.receiver.is_none());
+    assert!(follower.replica(G1).download.receiver.is_none());
 }

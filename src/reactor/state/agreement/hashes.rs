@@ -56,7 +56,7 @@ pub(crate) struct StateHashes {
 }
 
 /// A leader's request for the members' hashes after one entry.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct HashRequest {
     /// The leader's term, at whose end the request expires.
     term: Term,
@@ -111,7 +111,7 @@ impl StateHashes {
             if !self.has_uncompared(term, last) {
                 return None;
             }
-            self.request = Some(HashRequest::new(term, last));
+            self.request = Some(HashRequest { term, index: last, ..HashRequest::default() });
         }
         let question = self.request.as_mut().expect("there before, or made above");
         question.rounds += 1;
@@ -214,7 +214,7 @@ impl StateHashes {
     }
 
     /// The last entry after which this replica, as leader, found all hashes equal.
-    pub(super) fn agreed_index(&self) -> Index {
+    pub(crate) fn agreed_index(&self) -> Index {
         self.agreed_index
     }
 }
@@ -231,17 +231,6 @@ impl fmt::Display for HashMismatch {
 }
 
 impl HashRequest {
-    fn new(term: Term, index: Index) -> Self {
-        Self {
-            term,
-            index,
-            rounds: 0,
-            hashes: VecMap::new(),
-            quarantined_members: Vec::new(),
-            comparison_result: HashVerdict::default(),
-        }
-    }
-
     fn has_answered(&self, member: NodeId) -> bool {
         self.hashes.contains_key(&member) || self.quarantined_members.contains(&member)
     }

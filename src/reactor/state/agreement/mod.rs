@@ -6,7 +6,7 @@ mod healing;
 use sunstar_base::{Index, NodeId, Time};
 use sunstar_raft::SnapshotMeta;
 
-use self::hashes::{HashMismatch, StateHashes};
+use self::hashes::StateHashes;
 use self::healing::RepairBackoff;
 use super::snapshots::Install;
 
@@ -29,19 +29,6 @@ impl DivergenceState {
     pub(crate) fn has_diverged(&self, member: NodeId) -> bool {
         self.hashes.has_diverged(member)
     }
-
-    /// The last entry after which this replica, as leader, found all states equal.
-    pub(crate) fn agreed_index(&self) -> Index {
-        self.hashes.agreed_index()
-    }
-
-    pub(crate) fn last_mismatch(&self) -> Option<&HashMismatch> {
-        self.hashes.last_mismatch()
-    }
-
-    pub(crate) fn heal_attempts(&self) -> u32 {
-        self.healing.attempts()
-    }
 }
 
 /// The repair state of a replica that has diverged, or lacks entries that it needs to continue.
@@ -50,14 +37,4 @@ pub(crate) struct Quarantine {
     pub repair_snapshot: Option<(SnapshotMeta, Install)>,
     /// When the group was last seen to have a leader.
     pub leader_seen_at: Time,
-}
-
-/// How often the core has found that replicas differ.
-#[derive(Default)]
-pub(crate) struct Divergences(pub u64);
-
-impl Divergences {
-    pub(crate) fn count(&self) -> u64 {
-        self.0
-    }
 }

@@ -37,10 +37,8 @@ impl HotSpots {
                 (vec![0; SLOT_COUNT.into()], vec![HotKeyCandidate::default(); HOT_KEY_CANDIDATES]);
         }
         self.slots[slot.position()] = self.slots[slot.position()].saturating_add(commands);
-        let (known, key) = (
-            &mut self.keys[slot.position() % HOT_KEY_CANDIDATES],
-            &key[..key.len().min(KEY_PREFIX_BYTES_MAX)],
-        );
+        let known = &mut self.keys[slot.position() % HOT_KEY_CANDIDATES];
+        let key = &key[..key.len().min(KEY_PREFIX_BYTES_MAX)];
         if known.slot != slot || known.key != key {
             if key.is_empty() || known.vote_margin > commands {
                 known.vote_margin = known.vote_margin.saturating_sub(commands);

@@ -14,7 +14,6 @@ pub(crate) mod suspension;
 pub(crate) mod waits;
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 use sunstar_base::{ConnectionId, GroupId, Index};
 use sunstar_raft as raft;
@@ -28,8 +27,8 @@ use self::reads::Reads;
 use self::replies::Replies;
 use self::suspension::Suspension;
 use super::movement::orders::ApplyTarget;
-use crate::effects::{Effects, LocalReplies};
-use crate::messages::requests::{Origin, Proposal, Waiter};
+use crate::effects::LocalReplies;
+use crate::messages::requests::{Origin, Waiter};
 
 /// The writes and reads that wait at one replica.
 #[derive(Default)]
@@ -47,11 +46,6 @@ pub(crate) struct Requests {
 impl Requests {
     pub(crate) fn has_commands(&self) -> bool {
         !self.queue.is_empty()
-    }
-
-    /// Takes the oldest proposal out of the queue, for another lane to propose.
-    pub(crate) fn take_proposal(&mut self) -> Option<Proposal> {
-        self.queue.pop()
     }
 
     /// Whether a read-index round needs to start, or a confirmed one waits for its index to be applied.
@@ -78,10 +72,6 @@ impl Requests {
 
     pub(crate) fn command_bytes(&self) -> usize {
         self.queue.bytes()
-    }
-
-    pub(crate) fn read_bytes(&self) -> usize {
-        self.reads.bytes()
     }
 
     /// The connections that await an answer.
@@ -148,15 +138,6 @@ impl Outbox {
     /// Passes another core's replies on to a connection of this core's gateway.
     pub(crate) fn relay_local(&mut self, LocalReplies { connection, replies }: LocalReplies) {
         self.replies.buffer(Origin { core: None, connection }).local_replies.extend(replies);
-    }
-
-    /// Moves the pending replies to `effects`.
-    pub(crate) fn drain(
-        &mut self,
-        undelivered: Option<RangeInclusive<u64>>,
-        effects: &mut Effects,
-    ) {
-        self.replies.drain(undelivered, effects);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

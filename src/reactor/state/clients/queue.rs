@@ -142,15 +142,10 @@ impl Queue {
 mod tests {
     use sunstar_base::Bytes;
 
-    use sunstar_base::ConnectionId;
     use sunstar_base::limits::ENTRY_BYTES_MAX;
 
     use super::*;
-    use crate::messages::requests::Origin;
-
-    fn pending_request(request: u64) -> Waiter {
-        Waiter { origin: Origin { core: None, connection: ConnectionId(1) }, request }
-    }
+    use crate::state::fixtures::pending_request;
 
     #[test]
     fn a_large_frame_from_another_core_becomes_the_entry_without_a_copy() {

@@ -64,7 +64,7 @@ impl Reads {
     }
 
     /// The bytes of the frames of all unanswered reads.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -185,14 +185,9 @@ impl Reads {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::ConnectionId;
 
     use super::*;
-    use crate::messages::requests::Origin;
-
-    fn pending_request(request: u64) -> Waiter {
-        Waiter { origin: Origin { core: None, connection: ConnectionId(1) }, request }
-    }
+    use crate::state::fixtures::pending_request;
 
     /// Raft may still confirm a round after its reads were rejected.
     #[test]

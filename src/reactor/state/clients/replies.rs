@@ -104,7 +104,7 @@ impl Replies {
     /// Moves the turn's replies to `effects`, but withholds them while scripts' Pub/Sub messages
     /// are `undelivered`. A client that had its reply could publish again through another core, and
     /// that message could arrive first.
-    pub(super) fn drain(
+    pub(crate) fn drain(
         &mut self,
         undelivered: Option<RangeInclusive<u64>>,
         effects: &mut Effects,

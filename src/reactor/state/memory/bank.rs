@@ -76,25 +76,25 @@ pub(crate) fn divide(tallies: &[CoreStats], memory: u64, overdrawn: u64) -> Vec<
         .collect();
     let (mut free, mut spare) =
         (memory.saturating_sub(total.total), overdrawn.saturating_sub(total.state_bytes));
-    let (mut is_squeezed, mut is_outranked) = (false, false);
-    for (portion, CoreStats { demand: lack, .. }) in portions.iter_mut().zip(tallies) {
+    let (mut is_contended, mut is_outranked) = (false, false);
+    for (portion, CoreStats { demand, .. }) in portions.iter_mut().zip(tallies) {
         portion.has_lower_priority = is_outranked;
-        is_outranked |= lack.needed > 0;
-        is_squeezed |= lack.needed > free;
-        portion.bytes += take_up_to(&mut free, lack.needed);
+        is_outranked |= demand.needed > 0;
+        is_contended |= demand.needed > free;
+        portion.bytes += take_up_to(&mut free, demand.needed);
         // Grant all or nothing, because a stalled entry cannot be applied with only part of the memory that it needs.
-        if lack.stalled_bytes <= spare {
-            portion.state_bytes_max += take_up_to(&mut spare, lack.stalled_bytes);
+        if demand.stalled_bytes <= spare {
+            portion.state_bytes_max += take_up_to(&mut spare, demand.stalled_bytes);
         }
     }
-    for (portion, CoreStats { demand: lack, .. }) in portions.iter_mut().zip(tallies) {
-        portion.bytes += take_up_to(&mut free, lack.wanted_bytes);
+    for (portion, CoreStats { demand, .. }) in portions.iter_mut().zip(tallies) {
+        portion.bytes += take_up_to(&mut free, demand.wanted_bytes);
     }
     for (portion, left) in portions.iter_mut().zip((1..=tallies.len() as u64).rev()) {
         let (of_free, of_spare) = (free / left, spare / left);
         portion.bytes += take_up_to(&mut free, of_free);
         portion.state_bytes_max += take_up_to(&mut spare, of_spare);
-        portion.is_contended = is_squeezed;
+        portion.is_contended = is_contended;
         if total.total > memory {
             portion.bytes = 0;
         }

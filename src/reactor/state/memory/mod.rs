@@ -23,6 +23,7 @@ use self::share::MemoryShare;
 use crate::config::ReactorConfig;
 
 /// A core's view of its node's memory, and the groups that wait for memory.
+#[derive(Default)]
 pub(crate) struct CoreMemory {
     pub share: MemoryShare,
     pub pressure: MemoryPressure,
@@ -45,22 +46,12 @@ pub(crate) struct CoreMemory {
 
 impl CoreMemory {
     pub(crate) fn new(config: &ReactorConfig) -> Self {
-        Self {
-            share: MemoryShare::new(config),
-            pressure: MemoryPressure::default(),
-            waiting_groups: Vec::new(),
-            stalled_groups: VecSet::new(),
-            timers: BTreeSet::new(),
-            reclaim_at: Time(0),
-            replica_count: 0,
-            image_bytes: 0,
-            shrunk_groups: VecSet::new(),
-        }
+        Self { share: MemoryShare::new(config), ..Self::default() }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         let alarm = self.timers.first().map(|&(at, _)| at);
-        alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.deadline()).min()
+        alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.eviction_check_at).min()
     }
 
     pub(crate) const fn add_replica(&mut self) {
@@ -91,11 +82,6 @@ pub(crate) struct ReplicaMemory {
 }
 
 impl ReplicaMemory {
-    /// The size that is reserved for the state.
-    pub(crate) const fn reserved(&self) -> u64 {
-        self.reservations.bytes()
-    }
-
     /// Sets the timer that rechecks this replica's memory needs to `at` or earlier. `group` is the replica's group.
     pub(crate) fn schedule_check(&mut self, memory: &mut CoreMemory, group: GroupId, at: Time) {
         if self.timer.is_none_or(|alarm| at < alarm) {

@@ -71,10 +71,6 @@ impl MemoryPressure {
     pub(crate) fn schedule_eviction_check(&mut self, at: Time) {
         self.eviction_check_at = Some(self.eviction_check_at.map_or(at, |earlier| earlier.min(at)));
     }
-
-    pub(super) const fn deadline(&self) -> Option<Time> {
-        self.eviction_check_at
-    }
 }
 
 #[derive(Debug, Default)]

@@ -80,10 +80,8 @@ mod tests {
     }
 
     fn amounts(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
-        let (reports, limits) = (
-            reports.iter().collect::<Vec<_>>(),
-            EvictionLimits { limit, headroom: 10, samples: 5 },
-        );
+        let reports: Vec<_> = reports.iter().collect();
+        let limits = EvictionLimits { limit, headroom: 10, samples: 5 };
         compute(&reports, limits, shortfall).iter().map(|it| (it.group.0, it.bytes)).collect()
     }
 

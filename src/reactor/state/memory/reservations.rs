@@ -14,7 +14,7 @@ pub(crate) struct Reservations {
     pub bytes: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Reservation {
     pub node: NodeId,
     /// The term in which the proposing node requested this reservation.
@@ -46,10 +46,6 @@ pub(crate) enum Expiry {
 }
 
 impl Reservations {
-    pub(super) const fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
     /// Whether applying an entry may end a reservation.
     pub(crate) fn may_expire(&self, term: Term) -> bool {
         !self.expiring.is_empty()

@@ -13,7 +13,7 @@ use crate::messages::memory::{
 pub(crate) const BALANCER_CORE: CoreId = CoreId(0);
 
 /// A core's share of the node's memory, and its view of the other cores' usage.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct MemoryShare {
     /// The memory assigned to the core by the last redistribution, minus any released for the one in progress.
     pub allotment: CoreShare,
@@ -43,22 +43,9 @@ impl MemoryShare {
         if config.core == BALANCER_CORE && config.smp > 1 {
             balancer.request_round();
         }
-        Self {
-            allotment: CoreShare {
-                displayed_bytes: config.memory_max / u64::from(config.smp),
-                ..CoreShare::default()
-            },
-            last_report: CoreStats::default(),
-            report_requested: false,
-            demand: MemoryDemand::default(),
-            reports_sent: 0,
-            completed_rounds: 0,
-            requested_round: 1,
-            has_new_memory: false,
-            refused_bytes: None,
-            balancer,
-            outgoing_messages: Vec::new(),
-        }
+        let displayed_bytes = config.memory_max / u64::from(config.smp);
+        let allotment = CoreShare { displayed_bytes, ..CoreShare::default() };
+        Self { allotment, requested_round: 1, balancer, ..Self::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {

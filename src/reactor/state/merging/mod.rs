@@ -223,11 +223,8 @@ impl Merger {
 
     /// The payload of the entry that is merged next, if it has commands.
     pub(crate) fn next_commands(&self) -> Option<&[u8]> {
-        if let Content::Commands(payload) = &self.merge.peek()?.content {
-            Some(payload)
-        } else {
-            None
-        }
+        let Content::Commands(payload) = &self.merge.peek()?.content else { return None };
+        Some(payload)
     }
 }
 

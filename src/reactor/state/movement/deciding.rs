@@ -61,14 +61,13 @@ impl MigrationState {
             // A halted group ignores migration messages, because it might contradict an answer that it gave and then lost.
             _ if is_halted => {}
             Message::Transition { epoch, gained_slots, lost_slots } => {
-                let chunk = view.slots.may_begin_epoch(epoch);
-                if chunk && view.slots.is_epoch_done() && !view.is_changing && !view.skips_epochs()
-                {
+                let may_begin = view.slots.may_begin_epoch(epoch) && view.slots.is_epoch_done();
+                if may_begin && !view.is_changing && !view.skips_epochs() {
                     effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
                 }
             }
-            Message::Pull { epoch, group, slot, transfer: arrival, chunk, quota } => {
-                let (taker, wanted) = (SlotMove { group, epoch }, (slot, arrival, chunk, quota));
+            Message::Pull { epoch, group, slot, transfer, chunk, quota } => {
+                let (taker, wanted) = (SlotMove { group, epoch }, (slot, transfer, chunk, quota));
                 self.exporter.handle_pull(view, taker, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {
@@ -80,11 +79,11 @@ impl MigrationState {
             Message::PieceSent { epoch, bytes, .. } => {
                 self.importer.handle_chunk(view, epoch, bytes, now, &mut effects);
             }
-            Message::RoomWanted { slot, transfer: arrival, bytes, .. } => {
-                self.importer.on_reserve(view, slot, arrival, bytes, now, &mut effects);
+            Message::RoomWanted { slot, transfer, bytes, .. } => {
+                self.importer.on_reserve(view, slot, transfer, bytes, now, &mut effects);
             }
-            Message::ArrivalUnknown { slot, transfer_id: arrival, .. } => {
-                self.importer.restart_import(view, slot, arrival, &mut effects);
+            Message::ArrivalUnknown { slot, transfer_id, .. } => {
+                self.importer.restart_import(view, slot, transfer_id, &mut effects);
             }
             Message::TakenAsked { epoch, group, slots } => {
                 let awaited = view.slots_with_verdict(&slots, epoch, Verdict::Fetching);
@@ -96,7 +95,7 @@ impl MigrationState {
                 self.exporter.handle_slots_taken(view, epoch, &slots, now, &mut effects);
             }
             Message::Refused { epoch, slots } => {
-                SlotExporter::handle_slots_refused(view, epoch, &slots, &mut effects)
+                SlotExporter::handle_slots_refused(view, epoch, &slots, &mut effects);
             }
             Message::TransitionWanted { .. }
             | Message::DiskFull { .. }

@@ -118,7 +118,7 @@ impl SlotImporter {
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        let Ok(PieceAddress { slot, import_id: arrival, sequence, completes_slot, is_final }) =
+        let Ok(PieceAddress { slot, import_id, sequence, completes_slot, is_final }) =
             PieceAddress::parse(bytes)
         else {
             tracing::warn!(group = %view.group, "what came is no piece of a slot");
@@ -126,7 +126,7 @@ impl SlotImporter {
         };
         let Some(pull) = self.fetches.get_mut(&slot) else { return };
         if !view.slots.accepts_chunks(slot, epoch)
-            || !pull.accept_chunk((arrival, sequence), bytes.len() as u64)
+            || !pull.accept_chunk((import_id, sequence), bytes.len() as u64)
         {
             return;
         }
@@ -140,7 +140,7 @@ impl SlotImporter {
         pull.epoch = Some(epoch);
         effects.propose_with(&Order::Piece { epoch, bytes }, is_final);
         if completes_slot {
-            effects.propose_with(&Order::Serve { epoch, slot, transfer: arrival }, true);
+            effects.propose_with(&Order::Serve { epoch, slot, transfer: import_id }, true);
         }
     }
 
@@ -286,25 +286,21 @@ fn advance(
     source: &mut SourceGroup,
     view: View<'_>,
     (slot, arrival): (Slot, Import),
-    quota: &mut Budget,
+    budget: &mut Budget,
     now: Time,
     effects: &mut MoveEffects,
 ) {
     let (epoch, group, chunk) = (view.slots.epoch(), view.group, arrival.next);
-    match pull.step(view, arrival, quota, source, now, effects) {
+    match pull.step(view, arrival, budget, source, now, effects) {
         FetchStep::Wait => {}
         FetchStep::RequestChunk { by_all_paths, capacity: quota } => {
-            let arrival = arrival.id;
-            let message = Message::Pull { epoch, group, slot, transfer: arrival, chunk, quota };
+            let message = Message::Pull { epoch, group, slot, transfer: arrival.id, chunk, quota };
             effects.send_or_resend(pull.from, &message, by_all_paths);
         }
         FetchStep::Restart => {
             tracing::warn!(%group, %slot, "what comes of a slot does not fit what is here: once more");
-            let arrival = arrival.id;
-            effects.propose_with(
-                &Order::RestartArrival { epoch, slot, transfer_id: arrival },
-                pull.is_frozen,
-            );
+            let restart = Order::RestartArrival { epoch, slot, transfer_id: arrival.id };
+            effects.propose_with(&restart, pull.is_frozen);
         }
         FetchStep::ServeSlot => {
             effects.propose_with(&Order::Serve { epoch, slot, transfer: arrival.id }, true);

@@ -165,11 +165,8 @@ impl SlotExporter {
         }
         let reserved_bytes = if reserved_bytes == 0 { u64::MAX } else { reserved_bytes };
         // A delayed request from an earlier import attempt must not cancel the current export.
-        if self
-            .exports
-            .get(&slot)
-            .is_some_and(|it| it.import_id < import_id || !it.is_current(view, slot))
-        {
+        let is_outdated = |it: &Export| it.import_id < import_id || !it.is_current(view, slot);
+        if self.exports.get(&slot).is_some_and(is_outdated) {
             self.exports.remove(&slot);
         }
         if is_served && next == 0 && !self.exports.contains_key(&slot) {
@@ -280,10 +277,8 @@ impl SlotExporter {
         } else if is_served && let Some(until) = self.send_window.blocked_until(now) {
             return effects.wake(until);
         }
-        let is_new = export
-            .round
-            .as_ref()
-            .is_none_or(|it| export.requested == Some(it.next_chunk.sequence()));
+        let round = export.round.as_ref();
+        let is_new = round.is_none_or(|it| export.requested == Some(it.next_chunk.sequence()));
         match export.next_response(view, slot) {
             Response::Chunk(mut bytes) => {
                 if is_new {
@@ -347,10 +342,8 @@ impl SlotExporter {
 
     /// Whether the destination `taker` is fetching `slot` or is queued for it, so that it needs no offer.
     pub(super) fn is_requested(&self, taker: GroupId, slot: Slot, now: Time) -> bool {
-        self.exports
-            .get(&slot)
-            .is_some_and(|it| it.destination == taker && now < it.used_at + IDLE_AFTER)
-            || self.queue.contains(taker, slot, now)
+        let is_active = |it: &Export| it.destination == taker && now < it.used_at + IDLE_AFTER;
+        self.exports.get(&slot).is_some_and(is_active) || self.queue.contains(taker, slot, now)
     }
 
     fn send_unknown(view: View<'_>, slot: Slot, transfer_id: Index, effects: &mut MoveEffects) {
@@ -421,31 +414,26 @@ impl Export {
 
     /// Starts the next copy pass over the slot, once all chunks of the previous pass are sent.
     fn begin_round(&mut self, view: View<'_>, slot: Slot) -> Response {
-        let Ok(latest) = view.machine.export(slot) else { return Response::NothingToSend };
+        let Ok(image) = view.machine.export(slot) else { return Response::NothingToSend };
         let MoveResources { chunk_bytes, .. } = view.resources;
         let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
-        if !latest.is_frozen()
-            && let Some(first) = self.prerequisite(latest.bytes(), number, chunk_bytes)
+        if !image.is_frozen()
+            && let Some(first) = self.prerequisite(image.bytes(), number, chunk_bytes)
         {
             return first;
         }
         self.needed_capacity = None;
-        let pieces = match &self.round {
-            None => latest.all_chunks(self.import_id),
+        let next_chunk = match &self.round {
+            None => image.all_chunks(self.import_id),
             Some(round) if is_planted(PlantedBug::SkipsLastRound) => {
-                latest.changes_since(&latest, self.import_id, round.next_chunk.sequence())
+                image.changes_since(&image, self.import_id, round.next_chunk.sequence())
             }
             Some(round) => {
-                latest.changes_since(&round.image, self.import_id, round.next_chunk.sequence())
+                image.changes_since(&round.image, self.import_id, round.next_chunk.sequence())
             }
         };
-        let mut round = CopyRound {
-            image: latest,
-            previous_cursor: pieces.clone(),
-            next_chunk: pieces,
-            bytes: 0,
-            number,
-        };
+        let previous_cursor = next_chunk.clone();
+        let mut round = CopyRound { image, previous_cursor, next_chunk, bytes: 0, number };
         let piece = round.advance(chunk_bytes).expect("every round has a piece");
         self.round = Some(round);
         Response::Chunk(piece)

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! While a group is halted none of its slots changes its state, so what it reports stays true. Its
-//! leader reports until it is settled: no halt is forgotten, whoever leads group 0. A `MarkConverged`
+//! leader reports until it is settled: no halt is forgotten, whoever leads group 0. A `Settle`
 //! names the halt that was reported, and so has no effect once another reconciliation has relied on
 //! the group.
 

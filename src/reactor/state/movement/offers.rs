@@ -69,11 +69,8 @@ impl SlotOffers {
             let least = Micros(PAUSE_PER_DESTINATION.0 * by_owner.len() as u64);
             for (owner, slots) in by_owner {
                 let (epoch, group, slots) = (map.epoch, view.group, runs_of(slots));
-                effects.send_or_resend(
-                    owner,
-                    &Message::Offer { epoch, group, slots },
-                    self.rounds_sent > 0 && !heard.contains(&owner),
-                );
+                let is_retry = self.rounds_sent > 0 && !heard.contains(&owner);
+                effects.send_or_resend(owner, &Message::Offer { epoch, group, slots }, is_retry);
             }
             self.next_offer_at = now + OFFER_BACKOFF.after(self.rounds_sent).max(least);
             self.rounds_sent = self.rounds_sent.saturating_add(1);

@@ -76,30 +76,30 @@ impl ApplyTarget<'_> {
             Order::Recovered { .. }
             | Order::Halt { .. }
             | Order::Settle(_)
-            | Order::Reconcile { .. } => self.apply_reconciliation(order),
-            _ if self.slots.halt().is_some() && moves_slots(&order) => Err(ControlError::Halted),
-            Order::BeginEpoch { epoch, gained_slots, lost_slots: lost } => {
-                self.begin_epoch(epoch, &gained_slots, &lost)
+            | Order::Reconcile { .. } => self.apply_reconciliation(order)?,
+            _ if self.slots.halt().is_some() && moves_slots(&order) => {
+                return Err(ControlError::Halted);
+            }
+            Order::BeginEpoch { epoch, gained_slots, lost_slots } => {
+                self.begin_epoch(epoch, &gained_slots, &lost_slots)?;
             }
             Order::Adopt { .. } | Order::Expect { .. } | Order::Thaw { .. }
                 if !self.machine.rules().skips_epochs() || self.group == META =>
             {
-                Err(ControlError::Unknown)
+                return Err(ControlError::Unknown);
             }
             Order::Adopt { epoch, created, owned, lost } => {
-                self.adopt_epoch((epoch, created), &owned, &lost)
+                self.adopt_epoch((epoch, created), &owned, &lost)?;
             }
             Order::Expect { slots } => {
                 self.slots.update_sources(&slots);
                 self.store_slot_state();
-                Ok(())
             }
             Order::Thaw { slot, freeze_index } => {
                 self.machine.thaw_slot(slot, freeze_index)?;
                 self.slots.thaw(slot);
                 self.slots.refresh_slot(slot, self.machine);
                 self.store_slot_state();
-                Ok(())
             }
             Order::Piece { epoch, bytes } => {
                 let slot = PieceAddress::parse(bytes).map_err(SlotError::from)?.slot;
@@ -109,25 +109,21 @@ impl ApplyTarget<'_> {
                 self.machine.import_chunk(bytes)?;
                 // The set of arriving slots is unchanged, but the leader must ask for the next chunk.
                 self.slots.mark_changed();
-                Ok(())
             }
-            Order::Serve { epoch, slot, transfer: arrival } => {
+            Order::Serve { epoch, slot, transfer } => {
                 self.check_epoch(epoch)?;
-                self.machine.serve_slot(slot, arrival)?;
+                self.machine.serve_slot(slot, transfer)?;
                 self.slots.refresh_slot(slot, self.machine);
-                Ok(())
             }
-            Order::RestartArrival { epoch, slot, transfer_id: arrival } => {
+            Order::RestartArrival { epoch, slot, transfer_id } => {
                 self.check_epoch(epoch)?;
-                self.machine.restart_import(slot, arrival)?;
+                self.machine.restart_import(slot, transfer_id)?;
                 self.slots.refresh_slot(slot, self.machine);
-                Ok(())
             }
             Order::Freeze { epoch, slot } => {
                 self.check_leaving(epoch, slot)?;
                 self.machine.freeze_slot(slot)?;
                 self.slots.refresh_slot(slot, self.machine);
-                Ok(())
             }
             Order::Drop { epoch, slot, freeze_index } => {
                 self.check_epoch(epoch)?;
@@ -138,45 +134,38 @@ impl ApplyTarget<'_> {
                     self.machine.begin_import(slot)?;
                 }
                 self.slots.refresh_slot(slot, self.machine);
-                Ok(())
             }
             Order::MembersSettled { epoch } => {
                 if !self.slots.set_members_epoch(epoch) {
                     return Err(ControlError::AlreadyApplied);
                 }
                 self.store_slot_state();
-                Ok(())
             }
             Order::Govern { command } if self.group == META => {
                 self.shard_master.apply_command(self.machine, command);
-                Ok(())
             }
             Order::SetUsers { version, table } => {
                 self.shard_master.set_users(self.machine, version, table);
-                Ok(())
             }
             Order::FoundMaster { map, auto_rebalance } if self.group == META => {
                 self.shard_master.bootstrap(self.machine, map, auto_rebalance);
-                Ok(())
             }
-            Order::Raise { epoch, version } => self.raise_version(epoch, version),
+            Order::Raise { epoch, version } => self.raise_version(epoch, version)?,
             Order::SetDate { offset_micros } => {
-                if self.machine.set_wall_clock_offset(offset_micros) {
-                    Ok(())
-                } else {
-                    Err(ControlError::Unknown)
+                if !self.machine.set_wall_clock_offset(offset_micros) {
+                    return Err(ControlError::Unknown);
                 }
             }
             Order::Evict { victims } if self.machine.rules().evicts_keys() => {
                 self.machine.evict(victims);
-                Ok(())
             }
             // `AddLane` concerns only the merge, which takes it out of the log.
             Order::Govern { .. }
             | Order::FoundMaster { .. }
             | Order::Evict { .. }
-            | Order::AddLane { .. } => Err(ControlError::Unknown),
+            | Order::AddLane { .. } => return Err(ControlError::Unknown),
         }
+        Ok(())
     }
 
     fn apply_reconciliation(&mut self, order: Order<'_>) -> Result<(), ControlError> {
@@ -184,21 +173,16 @@ impl ApplyTarget<'_> {
         let is_known = self.machine.rules().reconciles();
         match order {
             Order::Recovered { .. } if is_planted(PlantedBug::RecoveryKeepsOwners) => {}
-            Order::Recovered { lost_groups: abandoned } if !is_known => {
-                self.slots.set_legacy_recovery(Some(abandoned));
+            Order::Recovered { lost_groups } if !is_known => {
+                self.slots.set_legacy_recovery(Some(lost_groups));
             }
             _ if !is_known => return Err(ControlError::Unknown),
-            Order::Recovered { lost_groups: abandoned } => {
+            Order::Recovered { lost_groups } => {
                 self.slots.set_legacy_recovery(None);
                 if is_meta {
-                    self.shard_master.recover(self.machine, abandoned);
+                    self.shard_master.recover(self.machine, lost_groups);
                 } else {
-                    self.slots.set_halt(Halt {
-                        round: 0,
-                        index,
-                        may_lack_data: true,
-                        lost_groups: abandoned,
-                    });
+                    self.slots.set_halt(Halt { round: 0, index, may_lack_data: true, lost_groups });
                     self.store_slot_state();
                 }
             }
@@ -214,7 +198,7 @@ impl ApplyTarget<'_> {
             Order::Reconcile {
                 epoch,
                 map,
-                lost_groups: abandoned,
+                lost_groups,
                 suspect_slots,
                 emptied_slots,
                 torn_slots,
@@ -227,7 +211,7 @@ impl ApplyTarget<'_> {
                     emptied_slots: ranges(emptied_slots),
                     partly_applied: ranges(torn_slots),
                 };
-                self.shard_master.reconcile(self.machine, map, epoch, &abandoned, losses);
+                self.shard_master.reconcile(self.machine, map, epoch, &lost_groups, losses);
             }
             _ => return Err(ControlError::Unknown),
         }

@@ -143,10 +143,8 @@ impl SlotFetch {
         // again.
         let unforeseen = bytes.saturating_sub(self.expected_bytes);
         self.expected_bytes = self.expected_bytes.saturating_sub(bytes);
-        let kept = self
-            .reserved_bytes
-            .min(self.expected_bytes.max(INITIAL_RESERVATION_MAX))
-            .saturating_sub(unforeseen);
+        let needed = self.expected_bytes.max(INITIAL_RESERVATION_MAX);
+        let kept = self.reserved_bytes.min(needed).saturating_sub(unforeseen);
         (self.reserved_bytes, self.unapplied_bytes) = (kept, self.reserved_bytes - kept);
         true
     }

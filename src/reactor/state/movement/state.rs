@@ -54,7 +54,7 @@ pub(super) enum Verdict {
 
 /// A group's epoch, and the slots that it is gaining and losing.
 ///
-/// The fields up to `halt` are replicated. `arriving` and `leaving_slots` follow from them and from the
+/// The fields up to `halt` are replicated. `importing` and `leaving_slots` follow from them and from the
 /// states of the slots, and say what is left to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupState {
@@ -331,7 +331,7 @@ impl GroupState {
         self.change_count += 1;
     }
 
-    /// Updates `arriving` and `leaving_slots` after the state of `slot` may have changed.
+    /// Updates `importing` and `leaving_slots` after the state of `slot` may have changed.
     pub(super) fn refresh_slot(&mut self, slot: Slot, machine: &Machine) {
         let state = machine.slot_state(slot);
         let arrives = self.source_of(slot).is_some() && state != SlotState::Served;
@@ -341,7 +341,7 @@ impl GroupState {
         self.change_count += 1;
     }
 
-    /// Recomputes `arriving` and `leaving_slots`, after an epoch has begun or the state was decoded.
+    /// Recomputes `importing` and `leaving_slots`, after an epoch has begun or the state was decoded.
     pub(super) fn refresh_all_slots(&mut self, machine: &Machine) {
         let other_than = |legs: &Moves, done| {
             let slots = legs.iter().map(|(slot, _)| slot);

@@ -19,7 +19,6 @@ use self::sendings::OutgoingSnapshots;
 use self::stream::SnapshotStream;
 use super::memory::cost::{Cost, ImageUse};
 use crate::effects::{Effects, SnapshotWrite};
-use crate::peers::Peers;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The delay before the next snapshot after one has failed on a full disk.
@@ -70,20 +69,6 @@ impl Snapshots {
         self.outgoing.deadline().into_iter().chain(self.paused_until).chain(self.resume_at).min()
     }
 
-    pub(crate) fn send(&mut self, now: Time, peers: &mut Peers) {
-        self.outgoing.send(now, peers);
-    }
-
-    /// Marks the chunks in flight to `node` for resending, because they may be lost.
-    pub(crate) fn link_reset(&mut self, node: NodeId) {
-        self.outgoing.reset(node);
-    }
-
-    /// Resends to silent followers. Returns the transfers that were given up.
-    pub(crate) fn check_transfers(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
-        self.outgoing.check_timeouts(now)
-    }
-
     /// Passes the states that finished transfers held to `remains`, to be freed.
     pub(crate) fn discard_ended(&mut self, remains: &mut GarbageQueue) {
         for stream in self.outgoing.take_ended() {
@@ -110,7 +95,7 @@ impl Snapshots {
 
     /// Whether a snapshot of `group` is being written, or queued for that.
     pub(crate) fn is_writing(&self, group: GroupId) -> bool {
-        self.write_job.as_ref().is_some_and(|making| making.group == group)
+        self.write_job.as_ref().is_some_and(|job| job.group == group)
             || self.installs.iter().any(|install| install.0 == group)
     }
 
@@ -123,8 +108,8 @@ impl Snapshots {
     /// The most bytes of state that the snapshots being written or sent may hold, if all of it is
     /// overwritten meanwhile.
     pub(crate) fn frozen_bytes(&self) -> u64 {
-        let making = self.write_job.as_ref().map_or(0, |making| making.stream.frozen_bytes());
-        making + self.outgoing.frozen_bytes()
+        let job = self.write_job.as_ref().map_or(0, |job| job.stream.frozen_bytes());
+        job + self.outgoing.frozen_bytes()
     }
 
     /// Whether snapshots are being written or sent.
@@ -146,13 +131,8 @@ impl Snapshots {
         {
             let (bytes, bytes_max) = (stream.measure(state(*group), pages), stream.frozen_bytes());
             // This image is never dropped: the log cannot be compacted without it, and the disk write always progresses.
-            costs.push(Cost {
-                group: *group,
-                used_for: ImageUse::Disk,
-                bytes,
-                bytes_max,
-                is_pinned: true,
-            });
+            let used_for = ImageUse::Disk;
+            costs.push(Cost { group: *group, used_for, bytes, bytes_max, is_pinned: true });
         }
         self.outgoing.measure_image_costs(now, state, pages, costs);
     }
@@ -167,31 +147,31 @@ impl Snapshots {
     }
 
     pub(crate) fn slow_down(&mut self, pace: SnapshotThrottle) {
-        self.write_job.iter_mut().for_each(|making| making.throttle = Some(pace));
+        self.write_job.iter_mut().for_each(|job| job.throttle = Some(pace));
     }
 
     /// Returns whether the rate limit delays the next chunk. `logged` is the bytes logged since startup. The limit is
     /// lifted if the snapshot `is_urgent`, or if a received snapshot waits behind it.
     pub(crate) fn throttle(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
-        self.resume_at = self.write_job.as_mut().filter(|_| self.is_chunk_due).and_then(|making| {
-            making.throttle.take_if(|_| is_urgent || !self.installs.is_empty());
-            Some(making.throttle?.next_write_at(making.offset, logged)).filter(|&due| now < due)
+        self.resume_at = self.write_job.as_mut().filter(|_| self.is_chunk_due).and_then(|job| {
+            job.throttle.take_if(|_| is_urgent || !self.installs.is_empty());
+            Some(job.throttle?.next_write_at(job.offset, logged)).filter(|&due| now < due)
         });
         self.resume_at.is_some()
     }
 
     /// Hands the next chunk of the snapshot being written to the disk, once the one before is written.
     pub(crate) fn write_due_chunk(&mut self, effects: &mut Effects) {
-        let Some(making) = self.write_job.as_mut().filter(|_| self.is_chunk_due) else { return };
+        let Some(job) = self.write_job.as_mut().filter(|_| self.is_chunk_due) else { return };
         self.is_chunk_due = false;
-        let (bytes, last) = making.stream.next_chunk();
-        let offset = making.offset;
-        making.offset += bytes.len() as u64;
-        making.at_end = last;
+        let (bytes, last) = job.stream.next_chunk();
+        let offset = job.offset;
+        job.offset += bytes.len() as u64;
+        job.at_end = last;
         effects.snapshot_writes.push(SnapshotWrite {
-            snapshot: making.number,
-            group: making.group,
-            index: making.stream.meta.index,
+            snapshot: job.number,
+            group: job.group,
+            index: job.stream.meta.index,
             offset,
             bytes,
             last,
@@ -200,20 +180,19 @@ impl Snapshots {
 
     /// Records that a chunk was written. Returns the snapshot once it is whole and durable.
     pub(crate) fn chunk_written(&mut self, number: u64) -> Option<WriteJob> {
-        let ended =
-            |making: &WriteJob| making.at_end || is_planted(PlantedBug::SnapshotDoneTooSoon);
-        let making = self.write_job.take_if(|making| making.number == number && ended(making));
-        self.finished_count += u64::from(making.is_some());
-        self.is_chunk_due = self.write_job.as_ref().is_some_and(|making| making.number == number);
-        making
+        let ended = |job: &WriteJob| job.at_end || is_planted(PlantedBug::SnapshotDoneTooSoon);
+        let job = self.write_job.take_if(|job| job.number == number && ended(job));
+        self.finished_count += u64::from(job.is_some());
+        self.is_chunk_due = self.write_job.as_ref().is_some_and(|job| job.number == number);
+        job
     }
 
     /// Records that writing a chunk failed on a full disk. Returns the aborted snapshot job.
     pub(crate) fn chunk_failed(&mut self, now: Time, number: u64) -> Option<WriteJob> {
-        let making = self.write_job.take_if(|making| making.number == number)?;
+        let job = self.write_job.take_if(|job| job.number == number)?;
         self.is_chunk_due = false;
         self.paused_until = Some(now + SNAPSHOT_RETRY_AFTER);
-        Some(making)
+        Some(job)
     }
 }
 

@@ -83,7 +83,7 @@ struct Link {
 /// A snapshot on its way to one follower. Ends with the term of the leader that sends it.
 struct Transfer {
     /// Identifies the transfer among all that this process makes.
-    transfer: u64,
+    id: u64,
     /// The leader's term when the transfer began.
     term: Term,
     stream: SnapshotStream,
@@ -242,7 +242,7 @@ impl OutgoingSnapshots {
         let free = self.in_flight.len() < TRANSFERS_MAX;
         assert!(free && !self.contains(group, to), "{group} to {to}: not to begin");
         let sending = Transfer {
-            transfer,
+            id: transfer,
             term,
             stream,
             produced_bytes: 0,
@@ -258,7 +258,7 @@ impl OutgoingSnapshots {
     }
 
     /// Sends chunks round-robin across the transfers, as far as the windows and `BYTES_PER_TURN` allow.
-    pub(super) fn send(&mut self, now: Time, peers: &mut Peers) {
+    pub(crate) fn send(&mut self, now: Time, peers: &mut Peers) {
         let mut left = BYTES_PER_TURN;
         self.has_unsent_chunks = false;
         while let Some(key) = self.next_to_send(peers) {
@@ -299,13 +299,10 @@ impl OutgoingSnapshots {
     fn send_chunk(&mut self, now: Time, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
         let (link, (group, to)) = (self.link_to(key.1), key);
         let Some(sending) = self.in_flight.get_mut(&key) else { return 0 };
-        let (transfer, term) = (sending.transfer, sending.term);
+        let (transfer, term) = (sending.id, sending.term);
         let (index, covered) = (sending.stream.meta.index, sending.stream.meta.term);
-        let Some(Unacked { offset, bytes, is_last: last, .. }) = sending.next_chunk(now, link)
-        else {
-            return 0;
-        };
-        let (offset, last, data) = (*offset, *last, &bytes[..]);
+        let Some(next) = sending.next_chunk(now, link) else { return 0 };
+        let (offset, last, data) = (next.offset, next.is_last, &next.bytes[..]);
         let chunk = PeerBody::SnapshotChunk { transfer, index, term: covered, offset, last, data };
         peers.send_body(to, group, term, &chunk);
         // Use one frame per chunk. Chunks in one frame arrive together, which would inflate the measured round trip.
@@ -323,7 +320,7 @@ impl OutgoingSnapshots {
         let Some(sending) = self.in_flight.get_mut(&(group, from)) else {
             return Progress::Continues;
         };
-        if sending.transfer != ack.transfer {
+        if sending.id != ack.transfer {
             return Progress::Continues;
         }
         let window = self.windows.get_mut(&from).expect("a transfer has a window");
@@ -342,7 +339,7 @@ impl OutgoingSnapshots {
     }
 
     /// Marks the chunks in flight to `node` for resending, after its link was reset.
-    pub(super) fn reset(&mut self, node: NodeId) {
+    pub(crate) fn reset(&mut self, node: NodeId) {
         for (_, sending) in self.in_flight.iter_mut().filter(|((_, to), _)| *to == node) {
             sending.sent_count = 0;
         }
@@ -373,7 +370,7 @@ impl OutgoingSnapshots {
 
     /// Resends to silent followers, and gives up on those that have been silent for long. Returns
     /// the transfers given up.
-    pub(super) fn check_timeouts(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
+    pub(crate) fn check_timeouts(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
         if self.timeout_check_at.is_none_or(|at| now < at) {
             return Vec::new();
         }

@@ -288,11 +288,9 @@ impl From<LoadError> for RecoverError {
     fn from(error: LoadError) -> Self {
         match error {
             LoadError::File(error) => Self::DamagedSnapshot(error),
-            LoadError::Contents(group, error) => {
-                Self::BadSnapshotContents { group, reason: error.to_string() }
-            }
-            LoadError::Metadata(group, reason) => Self::BadSnapshotContents { group, reason },
-            LoadError::Lanes(group, error) => {
+            LoadError::Contents(group, _)
+            | LoadError::Metadata(group, _)
+            | LoadError::Lanes(group, _) => {
                 Self::BadSnapshotContents { group, reason: error.to_string() }
             }
         }

@@ -42,10 +42,6 @@ pub(crate) struct LogRetention {
 }
 
 impl LogRetention {
-    pub(crate) fn record_applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
-        self.cached_entries.record_applied(group, upto, bytes);
-    }
-
     /// Queues reads of the entries that Raft wants for followers and no longer has in memory.
     pub(crate) fn queue_entry_reads(&mut self, group: GroupId, output: &mut raft::Output) {
         for raft::EntriesRequest { to, from, .. } in output.entries_wanted.drain(..) {
@@ -65,10 +61,6 @@ impl LogRetention {
     /// The bytes of applied entries in memory.
     pub(crate) fn applied_bytes(&self) -> u64 {
         self.cached_entries.bytes()
-    }
-
-    pub(crate) fn read_count(&self) -> u64 {
-        self.old_entries.started_count
     }
 }
 
@@ -94,10 +86,6 @@ impl DurableProgress {
             withheld_upto: Index::ZERO,
             replay_instructions: 0,
         }
-    }
-
-    pub(crate) fn snapshot_index(&self) -> Index {
-        self.snapshot_index
     }
 
     /// Records that a received snapshot up to `index` has replaced the state.

@@ -142,7 +142,7 @@ impl Persistence {
         }
         match by {
             StagingRole::Follower(now) if last.is_some() => {
-                self.delay_until = now + LEADER_WRITE_DELAY
+                self.delay_until = now + LEADER_WRITE_DELAY;
             }
             StagingRole::LeaderWithQuorum => self.delayed_bytes += self.log.staged_bytes() - before,
             StagingRole::Follower(_) | StagingRole::Other => {}
@@ -248,10 +248,7 @@ impl Persistence {
         now < self.delay_until
             && self.delayed_bytes == self.log.staged_bytes()
             && self.delayed_bytes < DELAYED_BYTES_MAX
-            && self
-                .staged_actions
-                .iter()
-                .all(|release| matches!(release, DeferredAction::Appended(..)))
+            && self.staged_actions.iter().all(|it| matches!(it, DeferredAction::Appended(..)))
     }
 
     /// Whether nothing is staged, in flight or waiting.
@@ -289,9 +286,9 @@ impl Persistence {
     }
 
     fn emit_log_writes(&mut self, effects: &mut Effects) {
-        for wal::Write { id: write, segment, offset, bytes } in self.scratch.drain(..) {
+        for wal::Write { id: write_id, segment, offset, bytes } in self.scratch.drain(..) {
             self.written_bytes += bytes.len() as u64;
-            effects.log_writes.push(LogWrite { write_id: write, segment, offset, bytes });
+            effects.log_writes.push(LogWrite { write_id, segment, offset, bytes });
         }
     }
 

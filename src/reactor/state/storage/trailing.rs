@@ -30,7 +30,7 @@ pub(crate) struct EntrySpan {
 }
 
 impl EntryCache {
-    pub(super) fn record_applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
+    pub(crate) fn record_applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
         self.bytes += bytes;
         match self.spans.back_mut() {
             Some(last) if last.group == group && last.bytes < SPAN_BYTES => {

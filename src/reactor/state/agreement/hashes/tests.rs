@@ -69,12 +69,8 @@ fn without_a_majority_no_member_is_blamed() {
     assert_eq!(hear(&mut agreement, LEADER, 7), None);
     assert_eq!(hear(&mut agreement, NodeId(2), 8), Some(HashVerdict::NoMajority));
     assert!(!agreement.has_diverged(LEADER) && !agreement.has_diverged(NodeId(2)));
-    let members = vec![NodeId(2)];
-    assert_eq!(
-        hear(&mut agreement, NodeId(3), 7),
-        Some(HashVerdict::Diverged { majority_hash: 7, members }),
-        "it came up"
-    );
+    let diverged = HashVerdict::Diverged { majority_hash: 7, members: vec![NodeId(2)] };
+    assert_eq!(hear(&mut agreement, NodeId(3), 7), Some(diverged), "it came up");
 }
 
 #[test]

@@ -145,16 +145,13 @@ impl Answers {
                     match self.apply_frame(&mut hosted, applying, &frame, &mut at, task.take()) {
                         Progress::Done(head) => head,
                         Progress::Suspended(task) => {
-                            return Some(SuspendedEntry {
-                                frame: at,
-                                task,
-                                position: current_entry::command_position(),
-                            });
+                            let position = current_entry::command_position();
+                            return Some(SuspendedEntry { frame: at, task, position });
                         }
                     };
-                if let Some(waiters) = waiters.get(at.ordinal as usize) {
-                    let head = ReplyHead { request: waiters.request, ..head };
-                    replies.send(waiters.origin, &head, &mut self.builder);
+                if let Some(waiter) = waiters.get(at.ordinal as usize) {
+                    let head = ReplyHead { request: waiter.request, ..head };
+                    replies.send(waiter.origin, &head, &mut self.builder);
                 }
                 at.ordinal += 1;
             }
@@ -162,12 +159,8 @@ impl Answers {
         }
         for (token, reply) in hosted.machine.take_wakeups() {
             let Some(origin) = self.blocked_clients.take(hosted.group, token) else { continue };
-            let answer = Answer {
-                status: Status::Ok,
-                number: token.cast_signed(),
-                index: entry.index,
-                position: 0,
-            };
+            let number = token.cast_signed();
+            let answer = Answer { status: Status::Ok, number, index: entry.index, position: 0 };
             self.builder.push_write(answer, Some(&reply));
             replies.send(origin, &context.reply_head(0, Outcome::Ok), &mut self.builder);
         }
@@ -221,7 +214,7 @@ impl Answers {
         task: Option<SuspendedTask<BatchResult>>,
     ) -> Progress<Result<(), SessionError>, SuspendedTask<BatchResult>> {
         let ApplyTarget { group, machine, slots, map, .. } = hosted;
-        let origin = waiters.get(at.ordinal as usize).map(|waiters| waiters.origin);
+        let origin = waiters.get(at.ordinal as usize).map(|waiter| waiter.origin);
         let recipient = |machine: &Machine| {
             let (group, time) = (*group, machine.applied().2);
             origin.map(|origin| Recipient { origin, group, slot_locator: (slots, map), time })
@@ -235,19 +228,13 @@ impl Answers {
                 && skipped().next().is_none() =>
             {
                 let recipient = recipient(machine);
-                return Progress::Done(execute_writes(
-                    machine,
-                    batch,
-                    &[],
-                    first,
-                    &[],
-                    |command, answer| {
-                        self.counters.deduplicated += u64::from(answer.duplicate);
-                        if let Some(recipient) = &recipient {
-                            self.push_write(recipient, command, &answer);
-                        }
-                    },
-                ));
+                let result = execute_writes(machine, batch, &[], first, &[], |command, answer| {
+                    self.counters.deduplicated += u64::from(answer.duplicate);
+                    if let Some(recipient) = &recipient {
+                        self.push_write(recipient, command, &answer);
+                    }
+                });
+                return Progress::Done(result);
             }
             None => start(machine, entry, at.offset, first, skipped().collect(), origin.is_some()),
         };

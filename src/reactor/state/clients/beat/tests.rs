@@ -71,10 +71,8 @@ fn a_client_that_is_left_alone_soon_stops_waiting() {
     let mut requests = workload(300, &[1, 2]);
     requests.extend(workload(3_000, &[1]).iter().map(|it| (300_000 + it.0, it.1, it.2)));
     let waits = request_delays(HIGH_CPU_WAIT, &requests);
-    assert!(
-        waits[1_000] > 0
-            && waits[1_001 + usize::from(BATCHING_SCORE_MIN)..].iter().all(|&wait| wait == 0)
-    );
+    assert!(waits[1_000] > 0);
+    assert!(waits[1_001 + usize::from(BATCHING_SCORE_MIN)..].iter().all(|&wait| wait == 0));
 }
 
 #[test]

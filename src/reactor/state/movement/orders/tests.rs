@@ -1,8 +1,8 @@
-use sunstar_base::{AlignedBuf, Index, NodeId, SlotSet, Term, WallTime};
-use sunstar_placement::NodeInfo;
+use sunstar_base::{AlignedBuf, Index, SlotSet, Term, WallTime};
 use sunstar_wire::frame::scan_trusted;
 
 use super::*;
+use crate::state::fixtures::{initial_map, slot};
 
 mod handovers;
 
@@ -19,9 +19,7 @@ struct TestGroup {
 impl TestGroup {
     fn new() -> Self {
         let served: SlotSet = (0..10).map(slot).collect();
-        let (client_address, peer_address) = ("c:1".to_owned(), "p:1".to_owned());
-        let node = NodeInfo { id: NodeId(1), client_address, peer_address };
-        let map = ShardMap::initial(vec![node], 2).expect("valid");
+        let map = initial_map(1, 2);
         let mut machine = Machine::new(GROUP, &served);
         let slots = GroupState::converged_at(1);
         machine.set_host_metadata(slots.encode());
@@ -55,10 +53,6 @@ impl TestGroup {
     }
 }
 
-fn slot(number: u16) -> Slot {
-    Slot::new(number).expect("a slot")
-}
-
 fn slot_run(first: u16, last: u16, group: GroupId) -> SlotRun {
     SlotRun { first, last, group }
 }
@@ -84,8 +78,7 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
         state => panic!("{state:?}"),
     };
     for number in [20, 21] {
-        let source = Machine::new(OTHER_GROUP, &[slot(number)].into_iter().collect());
-        let mut source = source;
+        let mut source = Machine::new(OTHER_GROUP, &[slot(number)].into_iter().collect());
         source.begin_entry(Index(1), Term(1), WallTime(0));
         source.freeze_slot(slot(number)).expect("served");
         let mut pieces = source.export(slot(number)).expect("frozen").all_chunks(since);

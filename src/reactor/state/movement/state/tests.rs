@@ -1,15 +1,12 @@
 use sunstar_base::{Index, SlotSet, Term, WallTime};
 
 use super::*;
+use crate::state::fixtures::slot;
 
 const GROUP: GroupId = GroupId(1);
 
 fn slot_run(first: u16, last: u16, group: u32) -> SlotRun {
     SlotRun { first, last, group: GroupId(group) }
-}
-
-fn slot(number: u16) -> Slot {
-    Slot::new(number).expect("a slot")
 }
 
 #[test]

@@ -31,13 +31,8 @@ impl TestLog {
         *index = index.next();
         let (term, timestamp, kind) = (Term(1), WallTime(index.0), raft::EntryKind::Command);
         let mut output = raft::Output::default();
-        output.entries.push(raft::Entry {
-            term,
-            index: *index,
-            timestamp,
-            kind,
-            payload: Bytes::default(),
-        });
+        let (index, payload) = (*index, Bytes::default());
+        output.entries.push(raft::Entry { term, index, timestamp, kind, payload });
         self.persistence.stage(group, &mut output, by);
     }
 

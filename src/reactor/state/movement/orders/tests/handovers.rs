@@ -58,12 +58,8 @@ impl Model {
         if let SlotState::Arriving(arrival) = taker.state(0) {
             let mut pieces = giver.machine.export(slot(0)).expect("frozen").all_chunks(arrival.id);
             let bytes = pieces.next_piece(100).expect("one at least");
-            self.messages.push(SentMessage::Piece {
-                to: handover.group,
-                epoch: handover.epoch,
-                bytes,
-                arrival: arrival.id,
-            });
+            let SlotMove { group: to, epoch } = handover;
+            self.messages.push(SentMessage::Piece { to, epoch, bytes, arrival: arrival.id });
         }
     }
 

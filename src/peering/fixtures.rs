@@ -1,0 +1,28 @@
+//! Shard maps and settings for unit tests.
+
+use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId};
+use sunstar_placement::{NodeInfo, ShardMap};
+
+use crate::Settings;
+
+/// Returns the initial map of the nodes `ids`. A node's peer address is its name, such as `n1`.
+pub(crate) fn initial_map(ids: impl Iterator<Item = u64>, groups: u32) -> ShardMap {
+    let info = |id| NodeInfo { id, client_address: format!("c{id}"), peer_address: id.to_string() };
+    ShardMap::initial(ids.map(NodeId).map(info).collect(), groups).unwrap()
+}
+
+/// Returns the settings of a single-core node that did not found its cluster.
+pub(crate) fn settings(cluster: ClusterId, node: NodeId, incarnation: Incarnation) -> Settings {
+    Settings {
+        cluster,
+        founding_config: None,
+        node,
+        incarnation,
+        core: CoreId(0),
+        smp: 1,
+        election_timeout: Micros::from_secs(1),
+        resp_address: None,
+        plain_address: None,
+        encode_map: |_| vec![7],
+    }
+}
