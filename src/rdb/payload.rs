@@ -144,7 +144,7 @@ fn decode_payload(
 ) -> Result<Value, Error> {
     let (body, version) = verify_footer(payload, version_max)?;
     let mut input = Input::new(body);
-    (input.string_bytes_max, input.version_rules) = (text_max, rules);
+    (input.string_bytes_max, input.rules) = (text_max, rules);
     if version_max <= REDIS_7_4 {
         input.listpack_decoder = packed::decode_listpack_unchecked;
     }

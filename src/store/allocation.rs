@@ -34,7 +34,7 @@ impl MemoryCost {
 
     /// Returns the estimate that applies under a cluster version's `rules`.
     #[inline]
-    pub const fn new(self, rules: Rules) -> u64 {
+    pub const fn under(self, rules: Rules) -> u64 {
         if rules.counts_compact_storage() { self.actual } else { self.legacy }
     }
 }

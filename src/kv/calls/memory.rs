@@ -118,7 +118,7 @@ impl Keyspace<'_> {
             return Ok(());
         }
         work::check_limits(0)?;
-        self.check_memory(size(result.memory_cost().new(self.rules())))
+        self.check_memory(size(result.memory_cost().under(self.rules())))
     }
 
     /// Creates an empty reply in `buffer`, for a script or another command to read. It may use only half of the

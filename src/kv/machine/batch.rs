@@ -46,7 +46,7 @@ pub struct Batch<'a> {
     pub(super) log_index: Index,
     group: GroupId,
     /// The cluster version's rules under which the log entry is applied.
-    version_rules: Rules,
+    rules: Rules,
     memory_limits: &'a mut EntryMemoryLimits,
     limits: &'a Limits,
     /// The bytes of sessions and metadata when the batch began.
@@ -102,7 +102,7 @@ impl Machine {
             session_totals,
             log_index: index,
             group,
-            version_rules: version.rules(),
+            rules: version.rules(),
             unchecked_bytes_max,
             memory_limits: &mut self.budget,
             limits: if version.rules().meters_calls() { &self.limits } else { &Limits::STANDARD },
@@ -123,7 +123,7 @@ impl Machine {
 impl<'a> Batch<'a> {
     /// Sets which commands depend on their predecessor, and are deferred if it cannot run. Needs cluster version 5.
     pub fn set_dependencies(&mut self, follows: &'a dyn Fn(Position) -> bool) {
-        if self.version_rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
+        if self.rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
             self.depends_on_previous = follows;
         }
     }
@@ -140,7 +140,7 @@ impl<'a> Batch<'a> {
 
     /// Forbids the batch's calls to extend a string beyond `bytes`, from cluster version 4 on.
     pub fn limit_string_length(&mut self, bytes: usize) {
-        if self.version_rules.has_long_values() {
+        if self.rules.has_long_values() {
             self.string_bytes_max = bytes;
         }
     }
@@ -299,9 +299,7 @@ impl<'a> Batch<'a> {
         if let Some(changes) = self.state.tables.key_changes_mut() {
             changes.attribute_to_command((self.group, index, position), noted);
         }
-        if self.version_rules.removes_due_keys_per_command()
-            && !is_planted(PlantedBug::DueKeysPileUp)
-        {
+        if self.rules.removes_due_keys_per_command() && !is_planted(PlantedBug::DueKeysPileUp) {
             self.state.tables.remove_expired(EXPIRED_KEYS_PER_COMMAND);
         }
         let result = SavedResult { number, index, position, status };
@@ -327,7 +325,7 @@ impl<'a> Batch<'a> {
         let (tables, growth) = (&self.state.tables, 2 * call.len() as u64);
         let fits_data =
             |limit: DataLimit| growth + 2 * ESTIMATE_STEP_MAX <= limit.growth_bytes_max(tables);
-        self.version_rules.undoes_calls()
+        self.rules.undoes_calls()
             && self.limits.work_max >= direct::FAST_PATH_WORK_MAX
             && tables.memory() + self.reply_bytes as u64 + growth <= self.unchecked_bytes_max
             && self.memory_limits.data_limit.is_none_or(fits_data)
@@ -346,7 +344,7 @@ impl<'a> Batch<'a> {
     #[cold]
     pub(super) fn locks_to_await(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
         let (tables, first) =
-            (&self.state.tables, commands.first().filter(|_| self.version_rules.locks_keys())?);
+            (&self.state.tables, commands.first().filter(|_| self.rules.locks_keys())?);
         self.locked_slots.insert(first.operation.slot());
         let wanted = match first.operation {
             _ if !self.has_reply_capacity() => return None,
@@ -386,7 +384,7 @@ impl<'a> Batch<'a> {
             (self.state.tables.memory(), self.overhead_bytes + self.reply_bytes as u64);
         let mut room = Budget::new(self.memory_limits.size_limit, self.limits, before, others);
         room.is_final_attempt =
-            self.memory_limits.size_limit.is_hard && self.version_rules.drains_when_full();
+            self.memory_limits.size_limit.is_hard && self.rules.drains_when_full();
         if let Some(limit) = self.memory_limits.data_limit {
             room.set_data_limit(limit, &self.state.tables);
         }

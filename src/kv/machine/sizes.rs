@@ -10,7 +10,7 @@ impl Machine {
     pub fn slot_bytes(&self) -> impl Iterator<Item = (Slot, u64)> {
         self.tables_unless_suspended().into_iter().flat_map(|tables| {
             let owned = tables.ownership().served_slots().iter();
-            owned.map(|slot| (slot, tables.slot_totals(slot).0.bytes.new(tables.context().rules)))
+            owned.map(|slot| (slot, tables.slot_totals(slot).0.bytes.under(tables.context().rules)))
         })
     }
 
@@ -25,7 +25,7 @@ impl Machine {
             let rounds = tables.slot_totals(slot).1.div_ceil(count).max(1);
             let entries = tables.slot_entries(slot, round % rounds * count).take(count);
             entries.filter(|it| !it.is_record()).map(|it| {
-                (it.name().database, it.name().key, bytes_of(it).new(tables.context().rules))
+                (it.name().database, it.name().key, bytes_of(it).under(tables.context().rules))
             })
         })
     }
@@ -34,6 +34,6 @@ impl Machine {
     pub fn key_bytes(&self, slot: Slot, database: u8, key: &[u8]) -> Option<u64> {
         let tables = self.tables_unless_suspended()?;
         let entry = tables.live_entry(slot, Name { database, ..Name::of_key(key) })?;
-        Some(bytes_of(entry).new(tables.context().rules))
+        Some(bytes_of(entry).under(tables.context().rules))
     }
 }

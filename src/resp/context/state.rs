@@ -219,7 +219,7 @@ impl Context {
             string_max: self.stats.parameters.get_usize(Parameter::ArgumentBytesMax),
             has_later_command: false,
             is_exclusive: false,
-            version_rules: self.rules,
+            rules: self.rules,
             call_bytes_max: self.calls.client.call_max(),
             in_flight: 0,
             script_events: Vec::new(),

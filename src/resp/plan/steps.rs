@@ -41,7 +41,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) has_later_command: bool,
     /// No later command of the connection may begin before this one ends.
     pub(crate) is_exclusive: bool,
-    pub(crate) version_rules: Rules,
+    pub(crate) rules: Rules,
     /// The longest call that fits a frame. A longer one is sent in chunks, and so runs in the log even if it only reads.
     pub(crate) call_bytes_max: usize,
     /// How many earlier steps of the command have no outcome yet.

@@ -106,8 +106,7 @@ impl AtomicJob {
     fn commit(&mut self, sharing: Sharing, steps: &mut Steps<'_>) {
         let (call, work) = (self.work.call_with_prefix(self.call_prefix()), &mut self.work);
         let is_delegated = sharing == Sharing::ScriptInGroup;
-        let method =
-            if is_delegated { Method::Delegated } else { work.commit_method(steps.version_rules) };
+        let method = if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
         let primary = work.primary_slot;
         if sharing != Sharing::Never {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());

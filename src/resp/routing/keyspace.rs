@@ -6,7 +6,7 @@ use sunstar_base::scope::Scope;
 use sunstar_commands::{Flags, Id};
 
 use super::atomic::AtomicJob;
-use super::census::ConsistentScan;
+use super::consistent_scan::ConsistentScan;
 use super::legacy::LegacyFlush;
 use super::state::{MultiStep, Router};
 use super::survey::LockAwareScan;

@@ -5,7 +5,7 @@
 //! | all | `admission` asks the planner; `keyed`, `scripts` and `keyspace` bring it the commands; `multi_step` drives the calls |
 //! | one group | `keyed` and `scripts` without a buffer of their own; `atomic` and `divided` for several slots |
 //! | locked batch | `locked/` |
-//! | validated read | `stamped_read`, `census`, `survey`, `read_ahead` |
+//! | validated read | `stamped_read`, `consistent_scan`, `survey`, `read_ahead` |
 //! | commit | `commit/`, begun by `atomic` and `merging`; `resolver` finishes abandoned ones |
 //! | split | `divided` |
 //! | wait | `waiting/` at the gateway; `crate::blocking` in one group |
@@ -14,8 +14,8 @@
 
 mod admission;
 mod atomic;
-mod census;
 mod commit;
+mod consistent_scan;
 mod divided;
 mod keyed;
 mod keyspace;

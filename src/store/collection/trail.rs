@@ -39,7 +39,7 @@ pub(crate) struct UndoLog<C> {
     /// The memory estimate of the call's journal when this log was started.
     journal_bytes: u64,
     saved_items: SavedItems,
-    version_rules: Rules,
+    rules: Rules,
 }
 
 /// The keys of the items whose old values an undo log of the current call has already saved.
@@ -73,7 +73,7 @@ impl<C> UndoLog<C> {
     pub(crate) fn new(
         journal_bytes: u64,
         saved_items: SavedItems,
-        version_rules: Rules,
+        rules: Rules,
         spare: Option<Box<Self>>,
     ) -> Box<Self> {
         let Some(mut trail) = spare else {
@@ -83,12 +83,12 @@ impl<C> UndoLog<C> {
                 bytes: 0,
                 journal_bytes,
                 saved_items,
-                version_rules,
+                rules,
             });
         };
         assert!(trail.first_step.is_none(), "a spare trail has steps");
-        (trail.bytes, trail.journal_bytes, trail.saved_items, trail.version_rules) =
-            (0, journal_bytes, saved_items, version_rules);
+        (trail.bytes, trail.journal_bytes, trail.saved_items, trail.rules) =
+            (0, journal_bytes, saved_items, rules);
         trail
     }
 
@@ -123,7 +123,7 @@ impl<C> UndoLog<C> {
         {
             return self.record_removal(old);
         }
-        let saved = if self.version_rules.bounds_repeated_arguments() { 0 } else { size as u64 };
+        let saved = if self.rules.bounds_repeated_arguments() { 0 } else { size as u64 };
         self.bytes += UNDO_STEP_BYTES + saved;
         self.push(UndoStep::OverwrittenAgain { size });
     }
@@ -131,8 +131,7 @@ impl<C> UndoLog<C> {
     /// Records that the collection was rebuilt. The cost of the copied items is discounted by a seventh of the removed
     /// bytes, so that trimming works when memory is full.
     pub(super) fn record_rebuild(&mut self, old: C, old_cost: MemoryCost, new_cost: MemoryCost) {
-        let (old_cost, new_cost) =
-            (old_cost.new(self.version_rules), new_cost.new(self.version_rules));
+        let (old_cost, new_cost) = (old_cost.under(self.rules), new_cost.under(self.rules));
         let went = old_cost.saturating_sub(new_cost);
         self.bytes += UNDO_STEP_BYTES + went + new_cost.saturating_sub(went / 7);
         self.push(UndoStep::Rebuilt(Box::new(old)));
@@ -141,7 +140,7 @@ impl<C> UndoLog<C> {
     /// Records a bulk removal. The remaining items are shared with `old`, except for a few tree paths.
     pub(super) fn record_bulk_removal(&mut self, old: C, [old_cost, new_cost]: [MemoryCost; 2]) {
         self.bytes += COPIED_PATHS_BYTES
-            + old_cost.new(self.version_rules).saturating_sub(new_cost.new(self.version_rules));
+            + old_cost.under(self.rules).saturating_sub(new_cost.under(self.rules));
         self.push(UndoStep::Rebuilt(Box::new(old)));
     }
 

@@ -124,10 +124,10 @@ impl Journal {
     /// Adds the undo record for an upcoming change. `sums` are the table's totals before the change.
     pub(super) fn add(&mut self, (slot, position): (Slot, usize), old_totals: Totals, step: Undo) {
         let held = match &step {
-            Undo::Replaced(entry) | Undo::Removed(entry) => bytes_of(entry).new(self.rules),
+            Undo::Replaced(entry) | Undo::Removed(entry) => bytes_of(entry).under(self.rules),
             Undo::Overwritten { bytes, .. } => bytes.len() as u64,
             Undo::Edited { undo_log, .. } => undo_log.bytes(),
-            Undo::Cleared(_) => old_totals.bytes.new(self.rules),
+            Undo::Cleared(_) => old_totals.bytes.under(self.rules),
             Undo::Inserted | Undo::MetaChanged(_) | Undo::Appended { .. } | Undo::Clock(_) => 0,
         };
         self.bytes += RECORD_BYTES + held;

@@ -395,7 +395,7 @@ impl SlotTables {
     /// Returns the memory estimate of all entries under the current cluster version.
     #[inline]
     pub const fn memory(&self) -> u64 {
-        self.memory_bytes.new(self.context.rules)
+        self.memory_bytes.under(self.context.rules)
     }
 
     /// Returns a running memory count under cluster versions 1 to 3. Only differences between readings are meaningful.

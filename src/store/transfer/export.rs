@@ -35,19 +35,19 @@ pub struct SlotExport {
     is_frozen: bool,
     /// The slot's clock at the export. Keys expired by then must not reappear in a group whose clock is behind.
     slot_time: WallTime,
-    version_rules: Rules,
+    rules: Rules,
 }
 
 impl SlotExport {
     /// Creates an export of `table`. `is_final` means that the slot is frozen, and `time` is the slot's clock.
     pub const fn new(slot: Slot, table: Table, is_frozen: bool, slot_time: WallTime) -> Self {
-        Self { slot, table, is_frozen, slot_time, version_rules: Rules::NEWEST }
+        Self { slot, table, is_frozen, slot_time, rules: Rules::NEWEST }
     }
 
-    /// Returns this export with its memory accounted under `version_rules`.
+    /// Returns this export with its memory accounted under `rules`.
     #[must_use]
-    pub fn with_rules(self, version_rules: Rules) -> Self {
-        Self { version_rules, ..self }
+    pub fn with_rules(self, rules: Rules) -> Self {
+        Self { rules, ..self }
     }
 
     /// Creates an export for a backup instead of a migration. `None` means an empty table.
@@ -67,7 +67,7 @@ impl SlotExport {
 
     /// Bytes of keys and values, with a fixed overhead for each key.
     pub fn bytes(&self) -> u64 {
-        self.table.totals().bytes.new(self.version_rules)
+        self.table.totals().bytes.under(self.rules)
     }
 
     /// A hash of the keys and their values, whatever their order.

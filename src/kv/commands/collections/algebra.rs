@@ -58,8 +58,9 @@ pub(super) fn evaluate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         _ => query.filter(space, &mut result)?,
     };
     if query.output == OutputMode::Members {
-        space
-            .check_working_memory(size(result.memory_cost().new(space.rules())) + result.size())?;
+        space.check_working_memory(
+            size(result.memory_cost().under(space.rules())) + result.size(),
+        )?;
     }
     match (query.output, query.collection_kind) {
         (OutputMode::Members, Set) => return elements::reply_members(&result, reply),

@@ -96,7 +96,7 @@ fn decode(space: &mut Keyspace<'_>, form: &[u8], value: &[u8]) -> Result<Option<
             // record.
             space.put_record(value, &[], 0);
             let kept = space.tables().journal_bytes() - before;
-            let shared = entry.shared_value_memory().new(space.rules());
+            let shared = entry.shared_value_memory().under(space.rules());
             space.tables_mut().discount_moved_value(shared.min(kept));
             Ok(Some(entry))
         }

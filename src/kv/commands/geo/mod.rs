@@ -100,7 +100,7 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let mut stored = Collection::new(Kind::SortedSet);
     for Match { name, score, distance } in found {
         stored.set_score(name, if query.stores_distances { distance / query.unit } else { score });
-        space.check_working_memory(size(stored.memory_cost().new(space.rules())))?;
+        space.check_working_memory(size(stored.memory_cost().under(space.rules())))?;
     }
     reply.count(stored.len());
     space.store_collection(target, stored);

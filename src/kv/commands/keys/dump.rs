@@ -113,7 +113,7 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Fa
             work::check_limits(collection.elements().len())?;
             let expansion = expansion(collection.size());
             let check = |it: &Collection<'_>| {
-                space.check_working_memory(size(it.memory_cost().new(space.rules())) + expansion)
+                space.check_working_memory(size(it.memory_cost().under(space.rules())) + expansion)
             };
             Collection::from_rdb(&collection, rules, check)?
                 .map(DecodedValue::Collection)

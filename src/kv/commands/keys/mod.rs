@@ -81,7 +81,7 @@ fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn move_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     let shared =
-        space.entry(from).map_or(0, |entry| entry.shared_value_memory().new(space.rules()));
+        space.entry(from).map_or(0, |entry| entry.shared_value_memory().under(space.rules()));
     copy_value(space, from, database, to);
     let before = space.tables().journal_bytes();
     space.remove(from);
@@ -226,7 +226,7 @@ pub(super) fn memory_usage(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     let rules = space.rules();
     let cost = |entry: &Entry| {
         if rules.reports_allocated_sizes() {
-            bytes_of(entry).new(rules)
+            bytes_of(entry).under(rules)
         } else {
             v3_memory_cost(entry)
         }

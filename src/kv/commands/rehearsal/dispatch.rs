@@ -106,7 +106,7 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     if let Some(handler) = apart {
         // Setting the flag for every split command is safe: it affects only pushes and `SADD`, which only moves produce.
         with_run_state(space, |TrialRunState { run, .. }, _| {
-            run.is_moving_element = run.groups.config.version_rules.carries_elements();
+            run.is_moving_element = run.groups.config.rules.carries_elements();
         });
         let outcome = handler(space, args, reply);
         with_run_state(space, |state, _| state.run.is_moving_element = false);

@@ -186,7 +186,7 @@ impl KeySummary {
             let [passed, coming] = tables.deadlines_around(slot, entry);
             all.validity[0] = all.validity[0].max(passed.unwrap_or(0));
             all.validity[1] = all.validity[1].min(coming.unwrap_or(u64::MAX));
-            all.size += bytes_of(entry).new(tables.context().rules);
+            all.size += bytes_of(entry).under(tables.context().rules);
             all.db_mask |= 1 << database;
         }
         if all.size <= bytes_max {

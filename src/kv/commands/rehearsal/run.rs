@@ -131,7 +131,7 @@ impl Trial {
             growth_bytes,
             read_count,
         ) = Default::default();
-        let copies = empty_state(groups.config.version_rules, 0);
+        let copies = empty_state(groups.config.rules, 0);
         Self {
             groups,
             keys,
@@ -201,7 +201,7 @@ impl Trial {
     pub(super) fn evict_keys(&mut self, unless_fewer: usize) {
         if self.keys.len() >= unless_fewer {
             (self.keys, self.key_bytes, self.copies) =
-                (BTreeMap::new(), 0, empty_state(self.groups.config.version_rules, 0));
+                (BTreeMap::new(), 0, empty_state(self.groups.config.rules, 0));
         }
     }
 

@@ -19,7 +19,7 @@ pub struct RehearsalConfig {
     /// The size limit of one request to a group, in bytes.
     pub call_bytes_max: usize,
     /// The rules of the active cluster version. Groups may not support requests introduced by later versions.
-    pub version_rules: Rules,
+    pub rules: Rules,
     /// The cache of key copies from earlier trial runs on this core.
     pub cache: KeyCopyCache,
 }

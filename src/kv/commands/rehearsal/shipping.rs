@@ -66,7 +66,7 @@ pub(super) fn transfer_value(
             return Ok(EncodedValue { encoding: vec![flags], value: bytes, ..parcel });
         }
         let mut head = number.to_le_bytes().to_vec();
-        if is_first && run.groups.config.version_rules.announces_staged_cost() {
+        if is_first && run.groups.config.rules.announces_staged_cost() {
             head.extend(cost.to_le_bytes());
         }
         let body = call_of([PREPARE_CHUNK_TAG, &head, &[flags], &bytes]);

@@ -105,7 +105,7 @@ impl Commit {
         }
         if let Some(probes) = &mut self.size_probes {
             outcome = outcome.and_then(|answer| probes.rewrite_response(slot, answer));
-        } else if !steps.version_rules.commits_without_limits()
+        } else if !steps.rules.commits_without_limits()
             && outcome.as_deref().ok().and_then(Answer::read) == Some(Answer::NeedsRuns)
         {
             self.size_probes = Some(SizeProbes::default());
@@ -240,18 +240,18 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn prepares_groups(&self) -> bool {
-        self.steps.version_rules.prepares_groups()
+        self.steps.rules.prepares_groups()
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
-        let &mut Steps { string_max, call_bytes_max, version_rules, .. } = self.steps;
+        let &mut Steps { string_max, call_bytes_max, rules, .. } = self.steps;
         let setting = RehearsalConfig {
             nonce: it.nonce,
             primary_slot: it.home,
             slot_ranges: ranges.cloned(),
             string_bytes_max: string_max,
             call_bytes_max,
-            version_rules,
+            rules,
             cache: self.shared.key_copy_cache.clone(),
         };
         let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
@@ -280,7 +280,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     fn receipts_max(&self) -> Option<usize> {
         // A third of `call_bytes_max` is about 1 MiB. The simulator lowers `call_bytes_max`, so that small replies take the path of
         // large ones.
-        self.steps.version_rules.has_rehearsals().then_some(self.steps.call_bytes_max / 3)
+        self.steps.rules.has_rehearsals().then_some(self.steps.call_bytes_max / 3)
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> SlotPayloads {

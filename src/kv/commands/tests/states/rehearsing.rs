@@ -110,7 +110,7 @@ impl Host<Vec<u8>> for Gateway {
             slot_ranges: ranges.cloned(),
             string_bytes_max: usize::MAX,
             call_bytes_max: CALL_MAX,
-            version_rules: sunstar_base::Rules::NEWEST,
+            rules: sunstar_base::Rules::NEWEST,
             cache: crate::KeyCopyCache::default(),
         };
         self.rehearsal = Some(Rehearsal::new(call.clone(), setting));
